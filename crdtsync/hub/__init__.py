@@ -13,15 +13,15 @@ from crdtsync.errors import ConfigError
 if TYPE_CHECKING:
     from crdtsync.hub.config import load, parse
     from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Unavailable, Write
-    from crdtsync.hub.policies import Candidate
-    from crdtsync.hub.runner import Hub, run
+    from crdtsync.hub.merge.policies import Candidate
+    from crdtsync.hub.runtime.runner import Hub, run
     from crdtsync.hub.spec import Flow, HubConfig, Table
 
 _MODULES = {
     "config": ("load", "parse"),
     "connector": ("Connector", "Event", "Page", "Problem", "Receipt", "Request", "Result", "Unavailable", "Write"),
-    "policies": ("Candidate",),
-    "runner": ("Hub", "run"),
+    "merge.policies": ("Candidate",),
+    "runtime.runner": ("Hub", "run"),
     "spec": ("Flow", "HubConfig", "Table"),
 }
 

@@ -66,6 +66,7 @@ class Event:
     error: str = ""  # why the event cannot be read.  It is quarantined with `data`, and the others go on
     traceparent: str = ""  # the W3C trace context that came with the event, if any
     tracestate: str = ""
+    transaction: str = ""  # the same for all events of one transaction of the system; the change log keeps it
 
 
 @dataclass(slots=True)

@@ -2,8 +2,9 @@
 
 import time
 
-from crdtsync.hub import merging, state
-from crdtsync.hub.routes import consumer_name
+from crdtsync.hub import state
+from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.runtime import merging
 from tests.system.integration import waiting
 
 

@@ -12,10 +12,10 @@ from functools import cache
 
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.edits import EXISTS
-from crdtsync.hub.intake import Intake, Origin
-from crdtsync.hub.outbound import TwoWay
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.edits.edit import EXISTS
+from crdtsync.hub.inbound.intake import Intake, Origin
+from crdtsync.hub.outbound.planning import TwoWay
+from crdtsync.hub.runtime.pipeline import Pipeline
 
 # Every schedule has late, repeated and reordered webhooks, lost responses, and a shop that normalises text.
 HAZARDS = {

@@ -5,7 +5,8 @@ from decimal import Decimal
 
 import pytest
 
-from crdtsync.hub import queues, state
+from crdtsync.hub import state
+from crdtsync.hub.commit import queues
 from crdtsync.hub.connector import Event, Result
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 

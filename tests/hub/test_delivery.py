@@ -3,8 +3,8 @@
 from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations.letters import replay
+from crdtsync.hub.runtime.worker import Worker, backoff
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import Worker, backoff
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 

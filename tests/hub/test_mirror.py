@@ -5,11 +5,13 @@ import random
 import pytest
 
 import crdtsync
-from crdtsync.hub import codec, merging, mirror, parse
+from crdtsync.hub import codec, parse
+from crdtsync.hub.commit.work import Work
 from crdtsync.hub.connector import Event
-from crdtsync.hub.intake import Intake, Origin
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.work import Work
+from crdtsync.hub.edits import mirror
+from crdtsync.hub.inbound.intake import Intake, Origin
+from crdtsync.hub.runtime import merging
+from crdtsync.hub.runtime.pipeline import Pipeline
 from tests.hub.helpers import flow, system
 
 ONE = "[entities.item]" + system("a") + system("b") + flow("a", "in")

@@ -9,7 +9,8 @@ from decimal import Decimal
 import pytest
 
 import crdtsync
-from crdtsync.hub import queues, state
+from crdtsync.hub import state
+from crdtsync.hub.commit import queues
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations import NotFound, Rejected, actions, description, letters, views
 from crdtsync.hub.operations.check import check

@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import merging
+from crdtsync.hub.runtime import merging
 from tests.hub.helpers import flow, ready, settle, system, until
 
 KEY = f'[hub]\npii_key = "{base64.b64encode(bytes(32)).decode()}"\n'

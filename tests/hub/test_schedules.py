@@ -3,10 +3,13 @@
 import pytest
 
 import crdtsync
-from crdtsync.hub import history, intake, merge, outbound
-from crdtsync.hub.edits import EXISTS, IGNORED, NEVER
-from crdtsync.hub.history import History, OwnWrite
-from crdtsync.hub.link import Intent, Link, Rules
+from crdtsync.hub.edits import snapshots as history
+from crdtsync.hub.edits.edit import EXISTS, IGNORED, NEVER
+from crdtsync.hub.edits.link import Intent, Link, Rules
+from crdtsync.hub.edits.snapshots import History, OwnWrite
+from crdtsync.hub.inbound import intake
+from crdtsync.hub.merge import merger as merge
+from crdtsync.hub.outbound import planning as outbound
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
 
 SEEDS = 200

@@ -5,9 +5,9 @@ import time
 import pytest
 
 from crdtsync.hub import state
+from crdtsync.hub.commit.work import Work
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.intake import Intake, Origin
-from crdtsync.hub.work import Work
+from crdtsync.hub.inbound.intake import Intake, Origin
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 ITEMS = (

@@ -12,7 +12,8 @@ import urllib3
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
-from crdtsync.hub import Event, Flow, Result, Write, codec, queues, state
+from crdtsync.hub import Event, Flow, Result, Write, codec, state
+from crdtsync.hub.commit import queues
 from crdtsync.hub.connectors import messages, sqs
 from crdtsync.hub.connectors.httpclient import HttpClient
 from crdtsync.hub.operations.letters import replay

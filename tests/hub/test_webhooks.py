@@ -9,8 +9,9 @@ import urllib3
 
 import crdtsync
 from crdtsync.errors import ListenFailed
-from crdtsync.hub import parse, sources, state, webhooks
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub import parse, state
+from crdtsync.hub.inbound import sources, webhooks
+from crdtsync.hub.runtime.pipeline import Pipeline
 from tests.hub.helpers import flow, ready, system, until
 
 

@@ -71,7 +71,7 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
 def load_hub(path: Path, serves_http: bool) -> HubConfig:
     """Load a hub file. Raises ConfigError with the first of its errors."""
     from crdtsync import hub
-    from crdtsync.hub.config_checks import without_listener
+    from crdtsync.hub.config.checks import without_listener
 
     try:
         config = hub.load(path)

@@ -5,11 +5,13 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from crdtsync.hub import jsontext, queues, state
-from crdtsync.hub.dead_letters import delivery_id
-from crdtsync.hub.link import Link
-from crdtsync.hub.mapping import Fields
-from crdtsync.hub.merged import Merged
+from crdtsync.hub import jsontext, state
+from crdtsync.hub.commit import queues
+from crdtsync.hub.commit.dead_letters import delivery_id
+from crdtsync.hub.edits.link import Link
+from crdtsync.hub.mapping.mapper import Fields
+from crdtsync.hub.mapping.validation import Invalid
+from crdtsync.hub.merge.merged import Merged
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
@@ -17,7 +19,6 @@ from crdtsync.hub.operations.reading import backlog, chunks, is_key, record_keys
 from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.state import State
-from crdtsync.hub.validation import Invalid
 
 Row = dict[str, Any]
 NO_VALUE: Any = object()

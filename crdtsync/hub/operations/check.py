@@ -10,7 +10,7 @@ from typing import Any
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
-from crdtsync.hub.config_checks import keys_of, new_connector, without_listener
+from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.spec import HubConfig

@@ -8,7 +8,7 @@ from typing import Any
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.expressions import MISSING
-from crdtsync.hub.values import TYPES
+from crdtsync.hub.mapping.values import TYPES
 
 
 def same(one: Any, other: Any) -> bool:

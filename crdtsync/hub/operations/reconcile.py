@@ -14,11 +14,14 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError
-from crdtsync.hub import codec, queues, state
-from crdtsync.hub.config_checks import new_connector
+from crdtsync.hub import codec, state
+from crdtsync.hub.commit import queues
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
-from crdtsync.hub.link import Link
-from crdtsync.hub.merged import Merged
+from crdtsync.hub.edits.link import Link
+from crdtsync.hub.mapping.validation import Invalid
+from crdtsync.hub.merge.merged import Merged
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparing import same
 from crdtsync.hub.operations.description import check_key, describe
@@ -26,10 +29,8 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import chunks, record_keys, shown
 from crdtsync.hub.operations.sides import Difference, Side, side_of
 from crdtsync.hub.pii import Cipher
-from crdtsync.hub.routes import compile_routes
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.state import State
-from crdtsync.hub.validation import Invalid
 
 Row = dict[str, Any]
 

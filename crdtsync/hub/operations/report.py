@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Any
 
-from crdtsync.hub import metrics
 from crdtsync.hub.operations.status import queue_sizes
+from crdtsync.hub.runtime import metrics
+from crdtsync.hub.runtime.stats import Totals
 from crdtsync.hub.state import State
-from crdtsync.hub.stats import Totals
 
 Row = dict[str, Any]
 

@@ -6,12 +6,12 @@ import dataclasses
 from typing import Any, NamedTuple
 
 from crdtsync.hub import expressions
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.link import Link
-from crdtsync.hub.merged import Merged
+from crdtsync.hub.edits.link import Link
+from crdtsync.hub.mapping.validation import Invalid
+from crdtsync.hub.merge.merged import Merged
 from crdtsync.hub.operations.comparing import same
-from crdtsync.hub.routes import Route
-from crdtsync.hub.validation import Invalid
 
 
 class Difference(NamedTuple):

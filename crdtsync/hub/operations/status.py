@@ -6,10 +6,11 @@ import time
 from collections import Counter
 from typing import Any
 
-from crdtsync.hub import queues, state
+from crdtsync.hub import state
+from crdtsync.hub.commit import queues
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.reading import backlog, instant
-from crdtsync.hub.roles import MERGE
+from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]

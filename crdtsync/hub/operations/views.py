@@ -7,16 +7,18 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from crdtsync.hub import codec, metrics, queues, state
-from crdtsync.hub.dead_letters import delivery_id
-from crdtsync.hub.event_log import END_OF_TIME, EventLog
-from crdtsync.hub.link import Link
-from crdtsync.hub.mapping import Mapper
-from crdtsync.hub.merged import Merged
+from crdtsync.hub import codec, state
+from crdtsync.hub.commit import queues
+from crdtsync.hub.commit.dead_letters import delivery_id
+from crdtsync.hub.commit.event_log import END_OF_TIME, EventLog
+from crdtsync.hub.edits.link import Link
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.merge.merged import Merged
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reading import chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.pii import MASK, is_sealed
+from crdtsync.hub.runtime import metrics
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]

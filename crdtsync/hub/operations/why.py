@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.edits import ACCUMULATING, EXISTS
-from crdtsync.hub.link import Link
-from crdtsync.hub.merge import candidates_of
-from crdtsync.hub.merged import Merged
+from crdtsync.hub.edits.edit import ACCUMULATING, EXISTS
+from crdtsync.hub.edits.link import Link
+from crdtsync.hub.merge.merged import Merged
+from crdtsync.hub.merge.merger import candidates_of
+from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import instant, is_key, shown
-from crdtsync.hub.policies import RESOLUTION, Candidate
 from crdtsync.hub.spec import STORE, Field
 from crdtsync.hub.state import State
 

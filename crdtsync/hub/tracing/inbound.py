@@ -7,13 +7,14 @@ from collections.abc import Mapping
 
 from opentelemetry.trace import Span, SpanKind
 
-from crdtsync.hub import queues, state
+from crdtsync.hub import state
+from crdtsync.hub.commit import queues
+from crdtsync.hub.commit.work import Record, Work
 from crdtsync.hub.connector import Event
-from crdtsync.hub.merge import Merger
+from crdtsync.hub.merge.merger import Merger
 from crdtsync.hub.spec import STORE, Flow
 from crdtsync.hub.tracing import context
 from crdtsync.hub.tracing.tracer import Tracer, context_of, fail, parse
-from crdtsync.hub.work import Record, Work
 
 
 class InboundSpans:

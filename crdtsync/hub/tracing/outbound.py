@@ -10,7 +10,7 @@ from opentelemetry.trace import Span, SpanKind
 
 from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.merged import traces_of
+from crdtsync.hub.merge.merged import traces_of
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.state import State
 from crdtsync.hub.tracing import context

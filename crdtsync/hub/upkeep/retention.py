@@ -7,11 +7,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from crdtsync.hub import metrics, state
-from crdtsync.hub.merged import Merged
+from crdtsync.hub import state
+from crdtsync.hub.merge.merged import Merged
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.runtime import metrics
+from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.runtime.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 

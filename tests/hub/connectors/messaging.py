@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from crdtsync.hub import config
-from crdtsync.hub.config_checks import new_connector
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import messages
 from tests.hub.contract import ENTITY, SECONDS, items

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from crdtsync.hub import config, config_checks
+from crdtsync.hub import config
+from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Request, Write
 from crdtsync.testing.shopify import ShopifyStandIn
 

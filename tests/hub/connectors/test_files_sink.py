@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from crdtsync.hub import config
-from crdtsync.hub.config_checks import new_connector
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
 
 HUB = """

@@ -11,7 +11,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub import codec, config
-from crdtsync.hub.config_checks import new_connector
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files import source
 from tests.files.samples import SHOPIFY, workbook

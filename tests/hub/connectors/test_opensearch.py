@@ -19,7 +19,7 @@ import urllib3
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub import config
-from crdtsync.hub.config_checks import new_connector
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.check import check

@@ -15,7 +15,8 @@ from uuid import UUID
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import config, config_checks
+from crdtsync.hub import config
+from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Unavailable, Write
 from tests.hub.connectors.sql_contract import Items, SqlContract
 from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items

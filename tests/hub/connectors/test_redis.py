@@ -12,7 +12,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub import config
-from crdtsync.hub.config_checks import new_connector
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.operations.reconcile import Reconciler
 from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items

@@ -7,7 +7,8 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import config, config_checks
+from crdtsync.hub import config
+from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Request, Unavailable, Write
 from crdtsync.hub.connectors.shopify import bulk, queries, reader, writer
 from tests.hub.connectors import shopify_support

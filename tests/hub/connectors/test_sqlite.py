@@ -9,7 +9,8 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import config, config_checks
+from crdtsync.hub import config
+from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.connectors import sqlite
 from tests.hub.connectors.sql_contract import Items, SqlContract

@@ -9,7 +9,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub import config
-from crdtsync.hub.config_checks import new_connector
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Request, Unavailable, Write
 from crdtsync.hub.connectors.httpclient import Response
 from crdtsync.hub.connectors.woocommerce.events import translate

@@ -1,0 +1,1 @@
+"""The commit stage: writes a page's effects to the store."""

@@ -1,0 +1,117 @@
+"""Durable queues in the store.  Any node or client appends; the node that runs the system reads.
+
+| queue          | entries                                                                                          |
+|----------------|--------------------------------------------------------------------------------------------------|
+| `in/<system>`  | the inbox: {"events", "received"}, optionally with "flow" and "baseline"; {"poll"}; {"backfill"} |
+| `out/<flow>`   | {"keys"} to deliver again                                                                        |
+| `merge`        | {"resolve": conflict id, "value", "by", "reason"}; {"erase": key, "entity"}, optionally "trace"  |
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
+from typing import Any
+
+from crdtsync.hub import codec, state
+from crdtsync.hub.connector import Event
+from crdtsync.hub.pii import Cipher, is_sealed
+from crdtsync.hub.state import ROW_BYTES_MAX, State
+
+MERGE = "merge"
+ENTRY_BYTES = 200_000
+# An event is stored as these fields, followed by the trace context while tracing is on.  Only append to the row.
+_event_row = attrgetter(
+    "resource", "data", "deleted", "id", "time", "version", "current", "own", "ref", "aliases", "previous",
+    "correlation", "type", "erase", "error",
+)  # fmt: skip
+
+
+class TooLarge(ValueError):
+    """An event does not fit into a row."""
+
+
+def pack_event(event: Event, trace: str = "") -> bytes:
+    """`trace` is the context to continue.  Raises TooLarge, and TypeError or ValueError for what cannot be stored."""
+    packed = codec.pack((*_event_row(event), *trace.split(" ", 1)) if trace else _event_row(event))
+    if len(packed) > ENTRY_BYTES:
+        packed = codec.pack(zlib.compress(packed, 1))
+        if len(packed) > ROW_BYTES_MAX // 2:
+            raise TooLarge(f"An event takes {len(packed):,} bytes compressed; the limit is {ROW_BYTES_MAX // 2:,}.")
+    return packed
+
+
+def unpack_event(packed: bytes) -> Event:
+    row = codec.unpack(packed)
+    return Event(*(codec.unpack(zlib.decompress(row)) if isinstance(row, bytes) else row))
+
+
+def seal_events(packed: list[bytes], cipher: Cipher | None) -> Any:
+    return cipher.seal(packed, "events") if cipher else packed
+
+
+def unseal_events(stored: Any, cipher: Cipher | None) -> list[Event]:
+    """Raises ValueError without the right key."""
+    if is_sealed(stored) and cipher is None:
+        raise ValueError("The events hold personal data. Restore pii_key in the hub file.")
+    return [unpack_event(packed) for packed in (cipher.unseal(stored) if cipher else stored)]
+
+
+def inbox(system: str) -> str:
+    return f"in/{system}"
+
+
+def outbox(flow: str) -> str:
+    return f"out/{flow}"
+
+
+def put(store: State, queue: str, entry: dict[str, Any], size: int = 1) -> None:
+    """Append an entry that counts as `size` in the queue's depth."""
+    store.logs.put(f"{state.QUEUES}{queue}/{state.unique_id()}-{size}", entry)
+
+
+def put_events(store: State, system: str, packed: Sequence[bytes], cipher: Cipher | None, **entry: Any) -> None:
+    """Append packed events to a system's inbox, in as few entries as they fit in."""
+    start = size = 0
+    for index, one in enumerate(packed, 1):
+        size += len(one)
+        if size >= ENTRY_BYTES or index == len(packed):
+            events = list(packed[start:index])
+            put(store, inbox(system), {"events": seal_events(events, cipher), **entry}, len(events))
+            start, size = index, 0
+
+
+def depth(store: State, queue: str) -> int:
+    return sum(int(key.rpartition("-")[2]) for key in store.logs.bucket.keys(f"{state.QUEUES}{queue}/"))
+
+
+class Reader:
+    """Takes the entries of one queue.  An entry stays until it is `done`, so it is read at least once."""
+
+    def __init__(self, store: State, queue: str) -> None:
+        self._logs, self._prefix = store.logs, f"{state.QUEUES}{queue}/"
+        self._watcher = store.node.watch(self._prefix, bucket=store.log_name, values=False)
+        self._backlog: Iterator[str] = iter(store.logs.bucket.keys(self._prefix))
+
+    def take(self, timeout: float, size: int = 1000) -> list[tuple[str, dict[str, Any]]]:
+        """(key, entry) of entries of about `size` in all, oldest first.  Waits up to `timeout` for the first."""
+        keys: set[str] = set()
+        while size > 0:
+            key = next(self._backlog, None)
+            if key is None:
+                change = self._watcher.next(timeout=0 if keys else timeout)
+                if change is None:
+                    break
+                if change.deleted:
+                    continue
+                key = change.key
+            keys.add(key)
+            size -= int(key.rpartition("-")[2])
+        return [(key, entry) for key in sorted(keys) if (entry := self._logs.get(key)) is not None]
+
+    def done(self, entries: list[tuple[str, dict[str, Any]]]) -> None:
+        self._logs.delete_all(key for key, _ in entries)
+
+    def close(self) -> None:
+        self._watcher.close()

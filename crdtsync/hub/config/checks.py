@@ -1,0 +1,190 @@
+"""Checks across the tables of a hub file that need no connection."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+
+from crdtsync.config import is_loopback, split_address
+from crdtsync.errors import ConfigError
+from crdtsync.hub import expressions
+from crdtsync.hub.connector import Connector, Problem
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.mapping.validation import load_schema, threshold
+from crdtsync.hub.pii import Cipher
+from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
+from crdtsync.hub.tracing.settings import destination
+
+Keys = tuple[str | int, ...]
+Findings = Iterator[tuple[Keys, str]]
+
+NAME = re.compile(r"[A-Za-z][\w-]{0,39}", re.ASCII)
+FLOW_NAME = re.compile(r"[\w.-]{1,180}")
+
+
+def new_connector(config: HubConfig, system: str) -> Connector:
+    """A new, unconnected instance of a system's connector."""
+    spec = config.systems[system]
+    return connector_class(spec.type)(spec, config.flows_of(system), config.folder)
+
+
+def keys_of(config: HubConfig, system: str, problem: Problem) -> Keys:
+    """Where in the file a connector's finding belongs."""
+    index = next((index for index, flow in enumerate(config.flows) if flow is problem.flow), None)
+    return ("systems", system, problem.key) if index is None else ("flows", index, problem.key)
+
+
+def problems(config: HubConfig) -> Findings:
+    """(keys, message) for every mistake."""
+    yield from _settings(config)
+    for kind, names in (("entities", config.entities), ("systems", config.systems)):
+        for name in names:
+            if not NAME.fullmatch(name) or (kind, name) == ("systems", STORE):
+                yield (
+                    (kind, name),
+                    f"Choose another name than {name!r}: up to 40 letters, digits, _ and -, and not `store`.",
+                )
+    for entity in config.entities.values():
+        yield from _entity(config, entity)
+    mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
+    yield from mistakes
+    for name in () if mistakes else config.systems:
+        connector = new_connector(config, name)
+        found = [*_directions(config, connector), *connector.validate()]
+        yield from ((keys_of(config, name, problem), problem.message) for problem in found if not problem.warning)
+        connector.close()
+
+
+def _attempt(keys: Keys, call: Callable[..., object], *arguments: object) -> Findings:
+    try:
+        call(*arguments)
+    except ConfigError as error:
+        yield keys, error.message
+    except ValueError as error:
+        yield keys, str(error)
+
+
+def _settings(config: HubConfig) -> Findings:
+    hub = config.hub
+
+    def listen() -> None:
+        host, _ = split_address("listen", hub.listen)
+        if not (is_loopback(host) or hub.tls_cert or hub.insecure):
+            raise ValueError(
+                "`listen` is not a loopback address. Set tls_cert and tls_key, or insecure = true behind a TLS proxy."
+            )
+
+    if hub.listen:
+        yield from _attempt(("hub", "listen"), listen)
+    if bool(hub.tls_cert) != bool(hub.tls_key):
+        yield ("hub", "tls_cert" if hub.tls_cert else "tls_key"), "Set both tls_cert and tls_key."
+    yield from _attempt(("hub", "pii_key" if hub.pii_key else "pii_key_file"), Cipher.of, config)
+    yield from _attempt(("hub", "tracing"), destination, hub.tracing)
+    for index, level in enumerate(hub.escalation):
+        keys = ("hub", "escalation", index, "url")
+        yield from _attempt(keys, lambda url: check_url("url", url, insecure=hub.insecure), level.url)
+
+
+def _entity(config: HubConfig, entity: Entity) -> Findings:
+    keys = ("entities", entity.name)
+    if entity.schema:
+        yield from _attempt((*keys, "schema"), load_schema, config.folder / entity.schema)
+    for name, rule in entity.rules.items():
+        yield from _attempt((*keys, "rules", name), expressions.predicate, rule)
+    for name, field in entity.fields.items():
+        yield from _attempt((*keys, "fields", name), _field, config, field)
+
+
+def _field(config: HubConfig, field: Field) -> None:
+    if field.merge not in POLICIES:
+        if ":" not in field.merge:
+            raise ValueError(f'Unknown policy {field.merge!r}. Use one of {", ".join(POLICIES)} or "module:function".')
+        expressions.function(field.merge)
+    if (field.merge == "rank") != bool(field.order):
+        raise ValueError('merge = "rank" and `order`, a list of systems with the highest first, go together.')
+    if unknown := [name for name in field.order if name != STORE and name not in config.systems]:
+        raise ValueError(f"`order` names {unknown[0]!r}, which is not a system of this file.")
+    if field.min is not None and field.merge != "ledger":
+        raise ValueError("`min` applies to ledgers. For other fields use a rule or the schema.")
+    if field.review_above is not None:
+        threshold(field.review_above)
+        if field.merge in ("ledger", "union") or field.pii:
+            raise ValueError("`review_above` does not apply to ledgers, unions or personal data.")
+    if field.references and field.references not in config.entities:
+        raise ValueError(f"`references` names {field.references!r}, which is not an entity of this file.")
+    if field.pii and field.merge not in ("lww", "fww", "rank", "manual"):
+        raise ValueError("Personal data is merged while it is encrypted, so use lww, fww, rank or manual.")
+    if field.pii and not (config.hub.pii_key or config.hub.pii_key_file):
+        raise ValueError("Personal data needs pii_key or pii_key_file in [hub]. Make a key: openssl rand -base64 32")
+
+
+def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
+    fields = config.entities[flow.entity].fields
+    earlier = config.flows[: int(keys[1])]
+    if not FLOW_NAME.fullmatch(flow.name) or any(other.name == flow.name for other in earlier):
+        yield (*keys, "name"), "Give this flow a `name` of its own, made of letters, digits, dots, _ and -."
+    twins = [
+        f for f in earlier if (f.entity, f.link, bool(f.movements)) == (flow.entity, flow.link, bool(flow.movements))
+    ]
+    if any((f.inbound and flow.inbound) or (f.outbound and flow.outbound and config.two_way(f)) for f in twins):
+        yield keys, f"Another flow already connects {flow.entity} with {flow.link} in this direction. Merge the two."
+    if flow.where and not flow.inbound and config.two_way(flow):
+        yield (*keys, "where"), "`where` cannot select what is written to a resource that the hub also reads."
+    if not flow.key_paths:
+        yield (*keys, "key"), "`key` must not be empty."
+    written = {field: path for field, path in flow.map.items() if field not in flow.read_only}
+    for key, paths in (("key", flow.key_paths), ("map", flow.map.values())):
+        for path in paths:
+            writes = flow.outbound and (key == "key" or path in written.values())
+            yield from _attempt((*keys, key), _writable if writes else expressions.getter, path)
+    for key, compile_ in (("where", expressions.predicate), ("transform", expressions.function)):
+        if getattr(flow, key):
+            yield from _attempt((*keys, key), compile_, getattr(flow, key))
+    if flow.transform_out:
+        yield from _attempt((*keys, "transform_out"), expressions.function, flow.transform_out)
+    if flow.transform_out and flow.direction != "both":
+        yield (*keys, "transform_out"), '`transform_out` is for direction = "both". Use `transform`.'
+    for key in ("read_only", "write_only"):
+        if unknown := [name for name in getattr(flow, key) if name not in (flow.map or fields)]:
+            yield (*keys, key), f"`{key}` names {unknown[0]!r}, which is not a field of this flow."
+    if (
+        flow.outbound
+        and not flow.pii
+        and (personal := [name for name in written if name in fields and fields[name].pii])
+    ):
+        yield (*keys, "map"), f"{personal[0]!r} is personal data. Allow it with pii = true, or list it in `read_only`."
+    if movements := flow.movements:
+        if flow.direction != "in" or movements.field not in fields or fields[movements.field].merge != "ledger":
+            yield (*keys, "movements"), '`movements` needs direction = "in" and a field with merge = "ledger".'
+        for path in filter(None, (movements.document, movements.lines, movements.id, movements.amount, movements.at)):
+            yield from _attempt((*keys, "movements"), expressions.getter, path)
+
+
+def _writable(expression: str) -> None:
+    if expressions.plain_path(expression) is None:
+        raise ValueError(f"{expression!r} cannot be written to. Use a plain path, or list the field in `read_only`.")
+
+
+def _directions(config: HubConfig, connector: Connector) -> Iterator[Problem]:
+    kind = connector.system.type
+    pulls = any(map(connector.can, ("stream", "poll", "scan")))
+    for flow in connector.flows:
+        if flow.outbound and not connector.can("write"):
+            yield Problem(
+                f"With these settings, {kind} cannot be written to. Its page says which it needs.", flow, "direction"
+            )
+        if flow.inbound and not (pulls or connector.can("receive")):
+            yield Problem(
+                f"With these settings, {kind} cannot be read. Its page says which it needs.", flow, "direction"
+            )
+
+
+def without_listener(config: HubConfig) -> Iterator[tuple[str, str]]:
+    """(file:line, message) for each flow that only webhooks feed, if the file has no `listen`."""
+    for index, flow in enumerate(() if config.hub.listen else config.flows):
+        connector = new_connector(config, flow.system)
+        if flow.inbound and not any(map(connector.can, ("stream", "poll", "scan"))):
+            message = 'This flow reads webhooks. Start the node with --http, or add listen = "127.0.0.1:7430" to [hub].'
+            yield config.where("flows", index, "direction"), message
+        connector.close()

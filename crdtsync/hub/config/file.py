@@ -1,0 +1,208 @@
+"""Reads a hub file.  Every error names the file and the line."""
+
+from __future__ import annotations
+
+import difflib
+import os
+import re
+import sys
+import tomllib
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+from urllib.parse import unquote
+
+import msgspec
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.config.checks import problems
+from crdtsync.hub.config.toml_lines import key_lines
+from crdtsync.hub.connector import Connector
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.spec import Entity, Field, Flow, HubConfig, Settings, System, Table
+from crdtsync.hub.units import Seconds
+
+T = TypeVar("T", bound=Table)
+Keys = tuple[str | int, ...]
+
+VARIABLE = re.compile(r"\$(\$?)\{(\w+)(?::-([^}]*))?\}")
+SECRET_KEY = re.compile(r"secret|password|token|key|authorization", re.IGNORECASE)
+PASSWORD = re.compile(r"://[^/:@\s]*:([^@\s]+)@|password\s*=\s*(?:'([^']+)'|([^\s&]+))")
+SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
+
+
+def load(path: str | os.PathLike[str], environment: Mapping[str, str] | None = None) -> HubConfig:
+    """Read and validate a hub file.  Raises ConfigError."""
+    try:
+        text = Path(path).read_text(encoding="utf-8-sig")
+    except OSError as error:
+        raise _error(f"Cannot read {path}: {error.strerror}. `crdtsync hub init` writes a starter file.") from None
+    except UnicodeDecodeError:
+        raise _error(f"{path} is not UTF-8. Save it in that encoding.") from None
+    return parse(text, Path(path), environment)
+
+
+def parse(text: str, path: Path = Path("hub.toml"), environment: Mapping[str, str] | None = None) -> HubConfig:
+    """Validate the text of a hub file as if it were at `path`.  Raises ConfigError."""
+    try:
+        document = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        line = re.search(r"at line (\d+)", str(error))
+        raise _error(f"{path}:{line[1] if line else len(text.splitlines())}: Not valid TOML: {error}.") from None
+    config = HubConfig(Settings(), {}, {}, [], path, key_lines(text))
+    if ":" in text and str(config.folder) not in sys.path:
+        sys.path.append(str(config.folder))  # for "module:function"; last, so that it hides no installed module
+    _Reader(config, os.environ if environment is None else environment).read(document)
+    if found := [f"{config.where(*keys)}: {message}" for keys, message in problems(config)]:
+        raise _error(config.redact("\n".join(found)))
+    return config
+
+
+def _error(message: str) -> ConfigError:
+    return ConfigError(message, changed="")
+
+
+def _decode(kind: type, value: Any) -> Any:
+    if kind is Seconds:
+        return Seconds.parse(value)
+    raise NotImplementedError(kind)  # how a hook declines a type, for msgspec
+
+
+class _Reader:
+    """Fills a HubConfig from a parsed document."""
+
+    def __init__(self, config: HubConfig, environment: Mapping[str, str]) -> None:
+        self.config, self.environment = config, environment
+        self.connectors: dict[str, type[Connector]] = {}
+
+    def fail(self, keys: Keys, message: str) -> ConfigError:
+        return _error(self.config.redact(f"{self.config.where(*keys)}: {message}"))
+
+    def read(self, document: dict[str, Any]) -> None:
+        config = self.config
+        document = self.expand(document, ())
+        self.refuse_unknown(document, (), ["hub", "entities", "systems", "flows"])
+        config.hub = self.convert(document.get("hub", {}), Settings, ("hub",))
+        for name, table in self.table(document.get("entities", {}), ("entities",)).items():
+            config.entities[name] = self.entity(name, table)
+        for name, table in self.table(document.get("systems", {}), ("systems",)).items():
+            config.systems[name] = self.system(name, table)
+        flows = document.get("flows", [])
+        if not isinstance(flows, list):
+            raise self.fail(("flows",), "Write each flow under its own [[flows]], with double brackets.")
+        config.flows = [self.flow(index, table) for index, table in enumerate(flows)]
+        _name_flows(config.flows)
+
+    def expand(self, value: Any, keys: Keys) -> Any:
+        """Replace `${NAME}` and `${NAME:-default}`, and note the secrets.  `$${NAME}` stays as `${NAME}`."""
+        if isinstance(value, dict):
+            return {key: self.expand(item, (*keys, key)) for key, item in value.items()}
+        if isinstance(value, list):
+            return [self.expand(item, (*keys, index)) for index, item in enumerate(value)]
+        if not isinstance(value, str):
+            return value
+
+        def lookup(match: re.Match[str]) -> str:
+            found = match[0][1:] if match[1] else self.environment.get(match[2]) or match[3]
+            if found is None:
+                raise self.fail(keys, f"The environment variable {match[2]} is empty or not set. Export it.")
+            return found
+
+        text = VARIABLE.sub(lookup, value)
+        secrets = {found for groups in PASSWORD.findall(text) for part in groups for found in (part, unquote(part))}
+        if keys[0] in ("hub", "systems") and any(SECRET_KEY.search(str(key)) for key in keys[1 + (keys[0] != "hub") :]):
+            secrets |= set() if str(keys[-1]).endswith(("_file", "tls_key", "_prefix")) else {text}
+        self.config.secrets |= {secret for secret in secrets if len(secret) >= SECRET_LENGTH_MIN}
+        return text
+
+    def table(self, value: Any, keys: Keys) -> dict[str, Any]:
+        if not isinstance(value, dict):
+            raise self.fail(keys, f"`{keys[-1]}` must be a table.")
+        return dict(value)
+
+    def refuse_unknown(self, table: Mapping[str, Any], keys: Keys, known: list[str]) -> None:
+        for key in table:
+            if key not in known:
+                close = difflib.get_close_matches(key, known, n=1)
+                advice = f"Did you mean `{close[0]}`?" if close else f"The keys here are {', '.join(known)}."
+                raise self.fail((*keys, key), f"Unknown key `{key}`. {advice}")
+
+    def convert(self, value: Any, kind: type[T], keys: Keys) -> T:
+        table = self.table(value, keys)
+        self.refuse_unknown(table, keys, list(kind.__struct_encode_fields__))
+        try:
+            return msgspec.convert(table, kind, dec_hook=_decode, strict=False)  # variables are always text
+        except msgspec.ValidationError as error:
+            message, _, at = str(error).partition(" - at `$")
+            at = at.removesuffix("`")
+            inner = [int(part) if part.isdigit() else part for part in re.findall(r"\w+", at)]
+            named = re.findall(r"`(\w+)`", message)[:1]
+            message = message.replace("Object missing required field", "Add the missing key").rstrip(".")
+            if message.startswith("Invalid enum value") and len(inner) == 1:
+                (info,) = [f.type for f in msgspec.structs.fields(kind) if f.encode_name == inner[0]]
+                message += f". Use one of {', '.join(repr(v) for v in getattr(info, '__args__', ()) if v != '')}"
+            prefix = f"`{at.lstrip('.')}`: " if at else ""
+            raise self.fail((*keys, *inner, *named), f"{prefix}{message}.") from None
+
+    def split(self, table: dict[str, Any], ours: type[T], theirs: type[Table], keys: Keys) -> tuple[T, Table]:
+        """A table that has keys of the hub and keys of a connector."""
+        own = [key for key in ours.__struct_encode_fields__ if key not in ("settings", "options", "fields")]
+        self.refuse_unknown(table, keys, [*own, *theirs.__struct_encode_fields__])
+        rest = {key: value for key, value in table.items() if key not in own}
+        return self.convert({key: table[key] for key in own if key in table}, ours, keys), self.convert(
+            rest, theirs, keys
+        )
+
+    def entity(self, name: str, value: Any) -> Entity:
+        keys = ("entities", name)
+        table = self.table(value, keys)
+        fields = self.table(table.pop("fields", {}), (*keys, "fields"))
+        entity = self.convert({**table, "name": name}, Entity, keys)
+        entity.fields = {
+            field: self.convert({"merge": spec} if isinstance(spec, str) else spec, Field, (*keys, "fields", field))
+            for field, spec in fields.items()
+        }
+        return entity
+
+    def system(self, name: str, value: Any) -> System:
+        keys = ("systems", name)
+        table = self.table(value, keys)
+        try:
+            connector = self.connectors[name] = connector_class(str(table.get("type", "")))
+        except LookupError as error:
+            raise self.fail((*keys, "type"), str(error)) from None
+        system, settings = self.split({**table, "name": name}, System, connector.Settings, keys)
+        system.settings = settings
+        return system
+
+    def flow(self, index: int, value: Any) -> Flow:
+        keys = ("flows", index)
+        table = self.table(value, keys)
+        for key, defined in (("system", self.config.systems), ("entity", self.config.entities)):
+            if not isinstance(table.get(key), str) or table[key] not in defined:
+                names = ", ".join(defined) or "none so far"
+                raise self.fail((*keys, key), f"`{key}` must name one that the file defines: {names}.")
+        if isinstance(table.get("movements"), str):
+            table["movements"] = {"field": table["movements"]}
+        connector = self.connectors[table["system"]]
+        defaults = connector.defaults(table)
+        if isinstance(table.get("movements"), dict):
+            table["movements"] = {**defaults.get("movements", {}), **table["movements"]}
+            defaults = {"deletes": False, **defaults}  # archiving an order does not put its goods back
+        if "map" in defaults and (fields := self.config.entities[table["entity"]].fields):
+            defaults = {**defaults, "map": {field: path for field, path in defaults["map"].items() if field in fields}}
+        flow, options = self.split({**defaults, **table}, Flow, connector.Options, keys)
+        flow.options, flow.fields = options, self.config.entities[flow.entity].fields
+        return flow
+
+
+def _name_flows(flows: list[Flow]) -> None:
+    """Name the flows that have no name: `system.entity.resource`, with the direction where that is ambiguous."""
+    unnamed = [flow for flow in flows if not flow.name]
+    for flow in unnamed:
+        flow.name = ".".join(filter(None, (flow.system, flow.entity, re.sub(r"[^\w.-]+", "_", flow.resource)[:80])))
+    uses = Counter(flow.name for flow in flows)
+    for flow in unnamed:
+        if uses[flow.name] > 1:
+            flow.name += f".{flow.direction}"

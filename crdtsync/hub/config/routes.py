@@ -1,0 +1,81 @@
+"""A hub file compiled for use: each flow with its mapper, its rules and its keys in the store."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import msgspec
+
+from crdtsync.hub import state
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.edits.edit import EXISTS, IGNORED, NO_DELETES
+from crdtsync.hub.edits.link import Rules
+from crdtsync.hub.mapping.mapper import Fields, Mapper
+from crdtsync.hub.pii import Cipher
+from crdtsync.hub.spec import Flow, HubConfig
+
+
+@dataclass
+class Route:
+    flow: Flow
+    mapper: Mapper
+    rules: Rules
+    links: str  # prefix of its links
+    two_way: bool
+    fingerprint: str  # of what the flow reads and writes.  When it changes, the flow is backfilled and delivered again
+    reading: Mapper  # of the flow that reads the same link, if another one does
+
+
+def compile_routes(config: HubConfig, cipher: Cipher | None) -> dict[str, Route]:
+    """By flow name, in the order of the file."""
+    fields = {name: Fields(entity, cipher) for name, entity in config.entities.items()}
+    readers = {(flow.entity, flow.link): flow for flow in config.flows if flow.inbound and not flow.movements}
+    routes = {}
+    for flow in config.flows:
+        connector = connector_class(config.systems[flow.system].type)
+        two_way = config.two_way(flow) and not flow.movements
+        reader = readers[flow.entity, flow.link] if two_way else flow
+        history = connector.coarse_versions or (two_way and not connector.marks_own_writes)
+        routes[flow.name] = Route(
+            flow=flow,
+            mapper=Mapper(flow, fields[flow.entity]),
+            rules=Rules(_policies(config, reader), history),
+            links=state.link_prefix(flow.entity, link_name(reader)),
+            two_way=two_way,
+            fingerprint=_fingerprint(config, flow, two_way),
+            reading=Mapper(reader, fields[flow.entity]),
+        )
+    return routes
+
+
+def consumer_name(route: Route) -> str:
+    return f"hub:{route.flow.name}:{route.fingerprint}"
+
+
+def link_name(flow: Flow) -> str:
+    """A dry run has links of its own, which take no part in merging."""
+    return flow.link + " (dry run)" * flow.dry_run
+
+
+def _policies(config: HubConfig, flow: Flow) -> dict[str, str]:
+    fields = config.entities[flow.entity].fields
+    policies = {name: field.merge for name, field in fields.items()}
+    policies |= {name: IGNORED for name, policy in policies.items() if policy == "ledger" and not flow.counts}
+    policies |= dict.fromkeys(flow.write_only, IGNORED)
+    return policies if flow.deletes else {**policies, EXISTS: NO_DELETES}
+
+
+def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
+    shape: list[object] = [
+        flow.resource,
+        flow.key,
+        flow.map,
+        flow.where,
+        flow.transform,
+        flow.transform_out,
+        flow.read_only,
+    ]
+    shape += [flow.write_only, flow.creates]
+    fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
+    options = msgspec.to_builtins(flow.options, enc_hook=str)
+    return state.digest(flow.entity, flow.system, shape, fields, options, flow.pii, flow.dry_run, two_way)[:8]

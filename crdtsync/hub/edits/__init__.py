@@ -1,0 +1,1 @@
+"""The stage that finds a system's edits among its snapshots."""

@@ -1,0 +1,1 @@
+"""The read stage: brings each system's events in, durably."""

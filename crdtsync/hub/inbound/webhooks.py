@@ -1,0 +1,215 @@
+"""Receives webhooks at /hooks/<system>.  A request is answered once its events are on disk; many share one sync."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import Any
+from urllib.parse import parse_qsl
+
+from crdtsync import errors, threads
+from crdtsync.asgi import Message, Receive, Send
+from crdtsync.hub import jsontext
+from crdtsync.hub.commit import queues
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.connector import Receipt, Request
+from crdtsync.hub.runtime.pipeline import Pipeline
+
+log = logging.getLogger("crdtsync.hub")
+
+BODY_SECONDS = 30
+GATHER_SECONDS = 0.002
+RETRY_AFTER = b"5"
+
+
+def _refusal(status: int, text: str) -> Receipt:
+    return Receipt(status=status, body=text.encode() + b"\n")
+
+
+class Inbox:
+    """Group commit: while one group of requests is being synced, the next one gathers."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline, self._pool = pipeline, threads.ThreadPool(1, "hub inbox")
+        self._waiting: list[tuple[str, list[bytes], bool, asyncio.Future[None]]] = []
+        self._writer: asyncio.Task[None] | None = None
+        self._cpu = 0.0  # of the event loop's thread, after the last group
+        self.depths: dict[str, int] = {}  # refreshed by `recount`, and raised in between
+
+    def recount(self) -> None:
+        for system in self._pipeline.config.systems:
+            self.depths[system] = queues.depth(self._pipeline.state, queues.inbox(system))
+
+    def add(self, system: str, packed: list[bytes], poll: bool) -> asyncio.Future[None]:
+        loop = asyncio.get_running_loop()
+        done: asyncio.Future[None] = loop.create_future()
+        self._waiting.append((system, packed, poll, done))
+        self.depths[system] = self.depths.get(system, 0) + len(packed)
+        if self._writer is None:
+            self._writer = loop.create_task(self._write_groups())
+        return done
+
+    async def _write_groups(self) -> None:
+        while self._waiting:
+            await self._gather()
+            group, self._waiting, failure = self._waiting, [], None
+            try:
+                self._store(group)
+                await asyncio.get_running_loop().run_in_executor(self._pool, self._pipeline.state.node.sync)
+            except Exception as error:
+                failure = error
+            before, self._cpu = self._cpu, time.thread_time()
+            self._pipeline.receiving_cpu += self._cpu - before
+            for *_, done in group:
+                if not done.done():
+                    done.set_exception(failure) if failure else done.set_result(None)
+        self._writer = None
+
+    async def _gather(self) -> None:
+        """Let the requests that have already arrived join the group.  A sync costs as much as ten of them."""
+        size, deadline = 0, time.monotonic() + GATHER_SECONDS
+        while size < len(self._waiting) and time.monotonic() < deadline:
+            size = len(self._waiting)
+            for _ in range(2):  # one turn of the loop reads a request, and the next one starts its task
+                await asyncio.sleep(0)
+
+    def _store(self, group: list[tuple[str, list[bytes], bool, asyncio.Future[None]]]) -> None:
+        store, events = self._pipeline.state, dict[str, list[bytes]]()
+        for system, packed, _, _ in group:
+            events.setdefault(system, []).extend(packed)
+        for system, packed in events.items():
+            queues.put_events(store, system, packed, self._pipeline.cipher_for(system), received=time.time())
+        for system in {system for system, _, poll, _ in group if poll}:
+            queues.put(store, queues.inbox(system), {"poll": True})
+
+    def close(self) -> None:
+        self._pool.shutdown(wait=False)
+
+
+class BodyTimeout:
+    """Like `asyncio.timeout(BODY_SECONDS)`, but all requests share one timer: one each costs a tenth of a request."""
+
+    def __init__(self) -> None:
+        self._deadlines: dict[asyncio.Task[Any], float] = {}  # oldest first
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self) -> asyncio.Task[Any]:
+        """Return the current task, which is cancelled unless `stop` is called in time."""
+        task = asyncio.current_task()
+        assert task is not None
+        self._deadlines[task] = time.monotonic() + BODY_SECONDS
+        if self._timer is None:
+            self._timer = task.get_loop().call_later(BODY_SECONDS, self._expire)
+        return task
+
+    def stop(self, task: asyncio.Task[Any]) -> None:
+        self._deadlines.pop(task, None)
+
+    def expired(self, task: asyncio.Task[Any]) -> bool:
+        """Whether a cancelled task's time was up, and nothing else has cancelled it.  Call it once, before `stop`."""
+        return task not in self._deadlines and not task.uncancel()
+
+    def _expire(self) -> None:
+        self._timer, now = None, time.monotonic()
+        for task, deadline in list(self._deadlines.items()):
+            if deadline > now:
+                self._timer = task.get_loop().call_later(deadline - now, self._expire)
+                return
+            del self._deadlines[task]
+            task.cancel()
+
+
+class WebhookApp:
+    """An ASGI application."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        config = pipeline.config
+        self._pipeline, self._settings, self.inbox = pipeline, config.hub, Inbox(pipeline)
+        reading = {flow.system for flow in config.flows if flow.inbound}
+        connectors = {name: new_connector(config, name) for name in config.systems if name in reading}
+        self._connectors = {name: connector for name, connector in connectors.items() if connector.can("receive")}
+        self._last_time, self._timeout = 0.0, BodyTimeout()
+
+    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
+        receipt = await self._answer(scope, receive)
+        headers = [(b"content-type", receipt.content_type.encode()), (b"content-length", b"%d" % len(receipt.body))]
+        if receipt.body:
+            headers.append((b"x-content-type-options", b"nosniff"))
+        if receipt.status == 503:
+            headers.append((b"retry-after", RETRY_AFTER))
+        await send({"type": "http.response.start", "status": receipt.status, "headers": headers})
+        await send({"type": "http.response.body", "body": receipt.body})
+
+    async def _answer(self, scope: Message, receive: Receive) -> Receipt:
+        if scope["path"] == "/dapr/subscribe":
+            return self._dapr_subscriptions(scope)
+        _, root, system, rest = (*scope["path"].split("/", 3), "", "", "")[:4]
+        if root != "hooks" or system not in self._connectors:
+            return _refusal(404, "Webhooks go to /hooks/<system>, for a system of the hub file that receives them.")
+        body = await self._body(receive)
+        receipt = body if isinstance(body, Receipt) else await self._receive(system, _request(scope, rest, body))
+        self._pipeline.stats.webhook(system, receipt.status)
+        return receipt
+
+    async def _body(self, receive: Receive) -> bytes | Receipt:
+        parts, size, task = [], 0, self._timeout.start()
+        try:
+            while True:
+                message = await receive()
+                if message["type"] != "http.request":
+                    return _refusal(400, "The connection ended before the body.")
+                parts.append(message["body"])
+                if (size := size + len(parts[-1])) > self._settings.body_bytes_max:
+                    return _refusal(413, f"The body exceeds body_bytes_max, {self._settings.body_bytes_max:,}.")
+                if not message.get("more_body"):
+                    return b"".join(parts)
+        except asyncio.CancelledError:
+            if not self._timeout.expired(task):
+                raise
+            return _refusal(408, f"The body did not arrive within {BODY_SECONDS} seconds.")
+        finally:
+            self._timeout.stop(task)
+
+    async def _receive(self, system: str, request: Request) -> Receipt:
+        try:
+            receipt = self._connectors[system].receive(request)
+            for event in receipt.events:
+                if event.time is None:  # its only order is that of arrival
+                    event.time = self._last_time = max(time.time(), self._last_time + 1e-6)
+            tracing = self._pipeline.spans
+            spans = tracing.request(system, request.headers, receipt.events) if tracing else None
+            packed = spans.packed() if spans else [queues.pack_event(event) for event in receipt.events]
+        except queues.TooLarge as error:
+            return _refusal(413, str(error))
+        except Exception as error:
+            log.warning("%s: cannot read a webhook: %s", system, type(error).__name__)
+            return _refusal(400, "The body does not have the form that this system sends.")
+        receipt = await self._keep(system, packed, receipt)
+        if spans:
+            spans.end(receipt.status)
+        return receipt
+
+    async def _keep(self, system: str, packed: list[bytes], receipt: Receipt) -> Receipt:
+        """Return the receipt once its events are on disk, or else a refusal."""
+        if packed or receipt.poll:
+            if self.inbox.depths.get(system, 0) >= self._settings.inbox_max:
+                return _refusal(503, "The inbox is full. Send it again later.")
+            try:
+                await self.inbox.add(system, packed, receipt.poll)
+            except (errors.CrdtsyncError, OSError, RuntimeError) as error:  # the last if the hub has stopped
+                log.warning("%s: cannot store a webhook: %s", system, error)
+                return _refusal(503, "The event cannot be stored now. Send it again later.")
+        return receipt
+
+    def _dapr_subscriptions(self, scope: Message) -> Receipt:
+        request = _request(scope, "dapr/subscribe", b"")
+        receipts = [connector.receive(request) for connector in self._connectors.values() if scope["method"] == "GET"]
+        lists = [jsontext.loads(r.body) for r in receipts if r.status == 200 and r.body.startswith(b"[")]
+        return Receipt(body=jsontext.dumps([one for found in lists for one in found]), content_type="application/json")
+
+
+def _request(scope: Message, path: str, body: bytes) -> Request:
+    headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
+    query = dict(parse_qsl(scope["query_string"].decode("latin-1"))) if scope["query_string"] else {}
+    return Request(scope["method"], path, headers, body, query)

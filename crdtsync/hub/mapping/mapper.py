@@ -1,0 +1,210 @@
+"""Translates between a system's shape of a record and the entity's fields, for one flow."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from typing import Any
+from urllib.parse import unquote
+
+from crdtsync.hub import codec, expressions
+from crdtsync.hub.expressions import MISSING
+from crdtsync.hub.mapping.validation import Invalid
+from crdtsync.hub.mapping.values import SIMPLE, converter, plain
+from crdtsync.hub.pii import Cipher
+from crdtsync.hub.spec import Entity, Flow
+from crdtsync.hub.state import KEY_BYTES_MAX
+
+RECORD_BYTES_MAX = 128 << 10  # the sync state holds several copies of a record in one row
+
+
+class Fields:
+    """Types and encrypts the values of one entity."""
+
+    def __init__(self, entity: Entity, cipher: Cipher | None) -> None:
+        self.entity, self.cipher = entity, cipher
+        self.converters = {name: converter(field) for name, field in entity.fields.items()}
+        self.personal = frozenset(name for name, field in entity.fields.items() if field.pii)
+        self.ledgers = frozenset(name for name, field in entity.fields.items() if field.merge == "ledger")
+        self._typed = {name for name, convert in self.converters.items() if convert is not plain}
+
+    def convert(self, values: dict[str, Any]) -> dict[str, Any]:
+        """Convert in place.  Raises Invalid."""
+        untouched = self._typed.isdisjoint(values) and SIMPLE.issuperset(map(type, values.values()))
+        for name, value in () if untouched else values.items():
+            if name in self._typed or type(value) not in SIMPLE:
+                try:
+                    values[name] = self.converters.get(name, plain)(value)
+                except ValueError as error:
+                    shown = "The value" if name in self.personal else f"The value {value!r:.80}"
+                    raise Invalid(f"{shown} of `{name}` is {error}.") from None
+        try:
+            size = len(codec.pack(values))
+        except (TypeError, ValueError):
+            raise Invalid("The record has text that is not valid Unicode.") from None
+        if size > RECORD_BYTES_MAX:
+            raise Invalid(f"The record takes {size:,} bytes; the limit is {RECORD_BYTES_MAX:,}. Map fewer fields.")
+        return values
+
+    def seal(self, key: str, values: dict[str, Any]) -> dict[str, Any]:
+        """The values with the personal fields encrypted."""
+        values = dict(values) if self.personal else values
+        for name in self.personal:
+            if self.cipher and values.get(name) is not None:
+                values[name] = self.cipher.seal(self.cipher.unseal(values[name]), f"{self.entity.name}:{key}/{name}")
+        return values
+
+    def unseal(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        """A copy in clear text."""
+        if self.cipher is None:
+            return dict(values)
+        return {name: self.cipher.unseal(value) for name, value in values.items()}
+
+
+class Mapper:
+    """A flow's `key`, `map`, `where` and transforms."""
+
+    def __init__(self, flow: Flow, fields: Fields) -> None:
+        self.flow, self.fields = flow, fields
+        self._keys = [expressions.getter(path) for path in flow.key_paths]
+        self._key_paths = [expressions.plain_path(path) or () for path in flow.key_paths]
+        self._key_columns = {path[0] for path in self._key_paths if len(path) == 1}
+        self._only_key = self._key_paths[0][0] if list(map(len, self._key_paths)) == [1] else None  # a single column
+        self._getters = [(name, expressions.getter(path)) for name, path in flow.map.items()]
+        self._paths = {name: expressions.plain_path(path) or () for name, path in flow.map.items()}
+        self._where = expressions.predicate(flow.where) if flow.where else None
+        self._transform = expressions.function(flow.transform) if flow.transform and flow.inbound else None
+        outward = flow.transform_out if flow.inbound else flow.transform
+        self._transform_out = expressions.function(outward) if outward else None
+        self._withheld = {*flow.read_only, *(() if flow.pii else fields.personal)}
+        self._names: set[str] = set()
+
+    def _call(self, what: str, call: Callable[..., Any], *arguments: Any) -> Any:
+        try:
+            return call(*arguments)
+        except Exception as error:
+            detail = type(error).__name__ if self.fields.personal else f"{type(error).__name__}: {error!s:.300}"
+            raise Invalid(f"`{what}` of the flow failed with {detail}") from None
+
+    def matches(self, record: dict[str, Any]) -> bool:
+        """The flow's `where`: on the system's data for flows that read, on the record for those that only write."""
+        return self._where is None or bool(self._call("where", self._where, record))
+
+    # -- inbound
+
+    def key(self, data: dict[str, Any]) -> str | None:
+        """The key of a record, or None if the data lacks it.  Raises Invalid."""
+        if self._only_key is not None and type(data) is dict:  # the common cases
+            part = data.get(self._only_key)
+            if type(part) is int and part.bit_length() <= 64:
+                return str(part)
+            if type(part) is str and 0 < len(part) <= KEY_BYTES_MAX and part.isascii() and part.isprintable():
+                return part
+        parts = []
+        for getter in self._keys:
+            part = self._call("key", getter, data)
+            if part is MISSING or part is None or part == "":
+                return None
+            if type(part) is not str:
+                if isinstance(part, dict | list | bool | bytes):
+                    raise Invalid(f"The key `{self.flow.key}` must be text or a number, not {type(part).__name__}.")
+                part = str(int(part) if isinstance(part, float | Decimal) and part % 1 == 0 else part)
+            parts.append(part)
+        key = parts[0] if len(parts) == 1 else "/".join(p.replace("%", "%25").replace("/", "%2F") for p in parts)
+        if not (key.isascii() and key.isprintable() and len(key) <= KEY_BYTES_MAX):
+            encoded = key.encode(errors="replace")
+            if len(encoded) > KEY_BYTES_MAX or "\0" in key or encoded.decode() != key:
+                raise Invalid(f"A key must be valid text of at most {KEY_BYTES_MAX} bytes, without NUL.")
+        return key
+
+    def sent_key(self, data: dict[str, Any]) -> bool:
+        """Whether the data has the key's fields, even empty ones."""
+        return all(self._call("key", getter, data) is not MISSING for getter in self._keys)
+
+    def read(self, data: dict[str, Any]) -> dict[str, Any] | None:
+        """The typed fields that the data has, in clear text; None if the transform drops it.  Raises Invalid."""
+        if self._getters:
+            values = self._call("map", self._mapped, data)
+        elif declared := self.fields.converters:
+            values = {name: data[name] for name in declared if name in data and name not in self._key_columns}
+        else:
+            values = dict(data)
+            for name in self._key_columns:
+                values.pop(name, None)
+        if self._transform is not None:
+            values = self._call("transform", self._transform, values, copy.deepcopy(data))
+            if values is None:
+                return None
+            if not isinstance(values, dict):
+                raise Invalid(f"`transform` must return a dict or None, not {type(values).__name__}.")
+        if not self._names.issuperset(values):
+            self._check_names(values)
+        return self.fields.convert(values)
+
+    def _mapped(self, data: dict[str, Any]) -> dict[str, Any]:
+        return {name: value for name, getter in self._getters if (value := getter(data)) is not MISSING}
+
+    def _check_names(self, values: dict[Any, Any]) -> None:
+        for name in values:
+            if not (isinstance(name, str) and name.isprintable() and 0 < len(name.encode()) <= 255):
+                raise Invalid(f"{name!r:.80} cannot be the name of a field. Give the flow a `map`.")
+        self._names = set(values)
+
+    # -- outbound
+
+    def sends(self, name: str) -> bool:
+        """Whether the flow writes this field."""
+        if name in self._withheld or name in self._key_columns:
+            return name in self._paths and name not in self._withheld
+        if self._paths:
+            return name in self._paths
+        declared = self.fields.converters
+        return not (self.flow.inbound and declared) or name in declared
+
+    def key_data(self, key: str) -> dict[str, Any]:
+        """A key in the system's shape.  Raises Invalid."""
+        if self._only_key is not None:
+            return {self._only_key: key}
+        parts = [key] if len(self._key_paths) == 1 else [unquote(part) for part in key.split("/")]
+        if len(parts) != len(self._key_paths):
+            raise Invalid(f"The key has {len(parts)} parts separated by /, but `key` names {len(self._key_paths)}.")
+        data: dict[str, Any] = {}
+        for path, part in zip(self._key_paths, parts, strict=True):
+            expressions.put(data, path, part)
+        return data
+
+    def select(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        """The fields that the flow writes."""
+        return {name: value for name, value in values.items() if self.sends(name)}
+
+    def shape(self, values: dict[str, Any]) -> dict[str, Any]:
+        """Selected fields in the system's shape and in clear text.  Raises Invalid."""
+        if self.fields.personal:
+            try:
+                values = self.fields.unseal(values)
+            except ValueError as error:
+                raise Invalid(str(error)) from None
+        if not self._paths:
+            return values
+        data: dict[str, Any] = {}
+        for name, value in values.items():
+            expressions.put(data, self._paths[name], value)
+        return data
+
+    @property
+    def transforms_out(self) -> bool:
+        return self._transform_out is not None
+
+    def write(self, values: dict[str, Any], record: Mapping[str, Any]) -> dict[str, Any] | None:
+        """`shape`, then the outbound transform, which also gets the record.  None if that drops it."""
+        data = self.shape(values)
+        if self._transform_out is None:
+            return data
+        visible = (
+            self.fields.unseal(record) if self.flow.pii else {n: record[n] for n in record.keys() - self._withheld}
+        )
+        found = self._call("transform", self._transform_out, copy.deepcopy(data), copy.deepcopy(visible))
+        if found is not None and not isinstance(found, dict):
+            raise Invalid(f"The transform must return a dict or None, not {type(found).__name__}.")
+        return None if found is None else self._call("transform", plain, found)

@@ -1,0 +1,1 @@
+"""The merge stage: computes a record from the edits of all systems."""

@@ -1,0 +1,93 @@
+"""The conflict log, and the queue of conflicts that wait for a person.
+
+A conflict is a dict: id, entity, key, field, kind, policy, sides, value, winner, time, correlation, priority, deadline,
+level, status, closed, by, reason.  Its kind is `concurrent` (the policy decided), `manual`, `review` (beyond
+`review_above`), `negative` (a ledger below `min`) or `error` (the policy failed).
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from crdtsync.hub import state
+from crdtsync.hub.commit.work import Record
+from crdtsync.hub.edits.edit import INITIAL
+from crdtsync.hub.merge.policies import Candidate
+from crdtsync.hub.runtime.stats import Stats
+from crdtsync.hub.spec import Field
+from crdtsync.hub.state import State
+
+
+def sides_of(candidates: list[Candidate]) -> list[dict[str, Any]]:
+    return [{"system": one.system, "value": one.value, "time": max(one.time, INITIAL)} for one in candidates]
+
+
+def _id(record: Record, name: str, candidates: list[Candidate]) -> str:
+    return state.digest(record.name, name, [(one.link, one.time) for one in candidates])[:12]
+
+
+class Conflicts:
+    """Writes conflicts into the record's unit of work, so that they are stored together with its merge."""
+
+    def __init__(self, store: State, stats: Stats) -> None:
+        self._rows, self._stats = store.rows, stats
+
+    def logged(self, record: Record, name: str, candidates: list[Candidate]) -> bool:
+        """Whether a policy has already decided between these very edits."""
+        return name in record.merged.conflicts and record.merged.conflicts[name][0] == _id(record, name, candidates)
+
+    def log(self, record: Record, name: str, field: Field, candidates: list[Candidate], winner: Candidate) -> None:
+        """Log a conflict that the policy has decided, once."""
+        if not self.logged(record, name, candidates):
+            id = _id(record, name, candidates)
+            row = self._new(record, name, field, id, "concurrent", candidates)
+            row |= {"value": winner.value, "winner": winner.system, "status": "merged", "closed": row["time"]}
+            record.rows[state.CLOSED_CONFLICTS + id] = row
+            record.merged.conflicts[name], record.merged_changed = [id, ""], True
+
+    def open(
+        self, record: Record, name: str, field: Field, kind: str, candidates: list[Candidate], reason: str = ""
+    ) -> None:
+        """Put a conflict in the queue, or bring the field's open conflict up to date."""
+        row = self._open_row(record, name)
+        since = record.merged.conflicts[name][2] if row else candidates[-2:][0].time
+        if row is None:
+            id = state.digest(state.unique_id())[:12]
+            row = self._new(record, name, field, id, kind, candidates)
+            row |= {"value": record.merged.values.get(name), "deadline": row["time"] + field.deadline}
+        elif (row["sides"], row["kind"]) == (sides_of(candidates), kind):
+            return
+        record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {
+            "sides": sides_of(candidates),
+            "kind": kind,
+            "reason": reason,
+        }
+        record.merged.conflicts[name], record.merged_changed = [row["id"], kind, since], True
+
+    def close(self, record: Record, name: str, status: str, value: Any, *, by: str = "", reason: str = "") -> None:
+        """Move the field's open conflict, if any, to the log.  `status` is `resolved` or `lapsed`."""
+        if row := self._open_row(record, name):
+            outcome = {"status": status, "value": value, "closed": time.time(), "by": by, "reason": reason}
+            record.rows[state.OPEN_CONFLICTS + row["id"]] = None
+            record.rows[state.CLOSED_CONFLICTS + row["id"]] = row | outcome
+        if record.merged.open_conflict(name):
+            record.merged.conflicts[name][1], record.merged_changed = "", True
+
+    def _open_row(self, record: Record, name: str) -> dict[str, Any] | None:
+        if not record.merged.open_conflict(name):
+            return None
+        key = state.OPEN_CONFLICTS + record.merged.conflicts[name][0]
+        row: dict[str, Any] | None = record.rows.get(key) or self._rows.get(key)
+        return row
+
+    def _new(
+        self, record: Record, name: str, field: Field, id: str, kind: str, candidates: list[Candidate]
+    ) -> dict[str, Any]:
+        self._stats.conflict(record.entity, kind)
+        return {
+            "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": kind, "policy": field.merge,
+            "sides": sides_of(candidates), "value": None, "winner": "", "time": time.time(),
+            "correlation": record.correlation, "priority": field.priority, "deadline": None, "level": 0,
+            "status": "open", "closed": None, "by": "", "reason": "",
+        }  # fmt: skip

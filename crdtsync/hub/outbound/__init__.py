@@ -1,0 +1,1 @@
+"""The plan, write and confirm stages: bring a system up to date."""

@@ -1,0 +1,180 @@
+"""A running hub: it takes and releases roles, and starts and stops their threads."""
+
+from __future__ import annotations
+
+import logging
+import os
+import time
+from typing import Any
+
+from crdtsync.asgi import Listener, tls_context
+from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
+from crdtsync.hub import state
+from crdtsync.hub.config import load
+from crdtsync.hub.inbound.sources import Source
+from crdtsync.hub.inbound.webhooks import WebhookApp
+from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.runtime import merging, reconfiguration
+from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.runtime.roles import MERGE, Roles, heartbeat_interval
+from crdtsync.hub.runtime.worker import Worker
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.tracing.startup import spans_for
+from crdtsync.hub.upkeep import Upkeep
+
+log = logging.getLogger("crdtsync.hub")
+
+STOP_SECONDS = 5  # a call to a system that takes longer is abandoned; it is repeated after the next start
+
+
+def run(node: Any, config: HubConfig | str | os.PathLike[str]) -> Hub:
+    """Start a hub on an open node, from a hub file or its loaded form.  Stop it before closing the node.
+
+    Raises ConfigError and ListenFailed.  A system that is down is no error: the hub keeps trying.
+    """
+    return Hub(node, config if isinstance(config, HubConfig) else load(config))
+
+
+class Hub:
+    """A context manager.  `address` is the `host:port` at which it receives webhooks, or empty."""
+
+    def __init__(self, node: Any, config: HubConfig) -> None:
+        self.node, self.config, self.pipeline = node, config, Pipeline(node, config, spans_for(config, node.name))
+        self.pipeline.merging = False
+        reconfiguration.check(self.pipeline)
+        self._roles = Roles(self.pipeline.state, config)
+        self._held: dict[str, list[Worker]] = {}
+        self._released: dict[str, list[Worker]] = {}  # their threads are still ending
+        self._alone, self._stopped, self._started = True, False, time.time()
+        self._apps: list[WebhookApp] = []
+        self._server = self._listen()
+        self.address = self._server.address if self._server else ""
+        self._upkeep = Upkeep(self.pipeline)
+        self._supervisor = Worker(self.pipeline, "roles", self._supervise)
+        try:
+            if self.pipeline.spans:
+                self.pipeline.spans.tracer.open()
+            reconfiguration.publish(self.pipeline)
+            self._beat()
+        except BaseException:
+            self._shut_down()
+            raise
+        self._supervisor.start()
+        for name, system in config.systems.items():
+            if system.nodes and not {node.name, *node.members()}.intersection(system.nodes):
+                place = config.where("systems", name, "nodes")
+                log.warning(
+                    "%s: nothing runs %s until one of its nodes joins. This node is %s.", place, name, node.name
+                )
+
+    def __enter__(self) -> Hub:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    @property
+    def roles(self) -> list[str]:
+        """The systems that this node runs now."""
+        return [role for role in list(self._held) if role != MERGE]
+
+    def stop(self) -> None:
+        """Stop receiving and delivering, and hand the roles over.  It can be called again."""
+        if self._stopped:
+            return
+        self._stopped = True
+        self._supervisor.stop()
+        self._supervisor.join(STOP_SECONDS)
+        self._shut_down()
+        if not self.node.closed:
+            try:
+                self._upkeep.flush()
+                self._write_heartbeat()
+            except (MembershipMisuse, StartingOver) as error:  # the other hubs take over after failover_after
+                log.info("The hub cannot record that it has stopped. %s", error.message)
+
+    def webhook_app(self) -> WebhookApp:
+        """Return an ASGI application that receives this hub's webhooks.  Each event loop needs its own."""
+        app = WebhookApp(self.pipeline)
+        app.inbox.recount()
+        self._apps.append(app)
+        return app
+
+    def _listen(self) -> Listener | None:
+        hub, folder = self.config.hub, self.config.folder
+        if not hub.listen:
+            return None
+        cert, key = (str(folder / name) if name else "" for name in (hub.tls_cert, hub.tls_key))
+        try:
+            tls = tls_context(cert, key) if cert else None
+        except OSError as error:
+            raise ConfigError(f"The hub cannot use tls_cert {cert} with tls_key {key}: {error}.") from None
+        return Listener(self.webhook_app(), hub.listen, "The hub", tls)
+
+    def _shut_down(self) -> None:
+        workers = [worker for workers in (*self._held.values(), *self._released.values()) for worker in workers]
+        for worker in workers:
+            worker.stop()
+        if self._server:
+            self._server.close()
+        for app in self._apps:
+            app.inbox.close()
+        deadline = time.monotonic() + STOP_SECONDS
+        for worker in workers:
+            worker.join(deadline - time.monotonic())
+        self.pipeline.merging, self._held, self._released = False, {}, {}
+        if self.pipeline.spans:
+            self.pipeline.spans.tracer.close()
+
+    def _supervise(self, worker: Worker) -> None:
+        worker.sleep(heartbeat_interval(self.config))
+        if not worker.stopping:
+            self._beat()
+            self._upkeep.sample()
+            worker.succeeded()
+
+    def _beat(self) -> None:
+        wanted = self._roles.wanted(set(self._held))
+        if self._alone != self._roles.alone and MERGE in self._held:
+            wanted.discard(MERGE)  # to start again with the threads that several hubs need
+        self._alone = self._roles.alone
+        for role in set(self._held) - wanted:
+            log.info("This node stops %s", f"running {role}" if role else "merging")
+            self._released[role] = self._held.pop(role)
+            for worker in self._released[role]:
+                worker.stop()
+        self._released = {role: some for role, some in self._released.items() if not all(w.join(0) for w in some)}
+        starting = sorted(wanted - set(self._held) - set(self._released))
+        with self.pipeline.lock:
+            self.pipeline.merging = MERGE in self._held or MERGE in starting
+        for role in starting:
+            self._held[role] = self._workers(role)
+            for worker in self._held[role]:
+                worker.start()
+            log.log(
+                logging.DEBUG if self._alone else logging.INFO, "This node %s", f"runs {role}" if role else "merges"
+            )
+        for app in self._apps:
+            app.inbox.recount()
+        self._write_heartbeat()
+
+    def _workers(self, role: str) -> list[Worker]:
+        pipeline = self.pipeline
+        if role == MERGE:
+            reconfiguration.drop_leftovers(pipeline)
+            return [*merging.workers(pipeline, alone=self._alone), Worker(pipeline, "upkeep", self._upkeep.run)]
+        source = Source(pipeline, role)
+        routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
+        return [*source.workers.values(), *(Delivery(pipeline, route, source).worker for route in routes)]
+
+    def _write_heartbeat(self) -> None:
+        beat = {
+            "time": time.time(), "started": self._started, "stopped": self._stopped, "address": self.address,
+            "failover_after": self.config.hub.failover_after, "systems": list(self.config.systems),
+            "roles": [*self._held, *self._released], "workers": self.workers(),
+        }  # fmt: skip
+        self.pipeline.state.rows.put(state.HEARTBEATS + self.node.name, beat)
+
+    def workers(self) -> dict[str, dict[str, Any]]:
+        """The state of each thread on this node, by names such as `stream/erp` and `out/cache.product`."""
+        return {worker.name: worker.status() for workers in list(self._held.values()) for worker in workers}

@@ -1,0 +1,142 @@
+"""A thread that repeats one job, with exponential backoff and a circuit breaker when the job fails."""
+
+from __future__ import annotations
+
+import logging
+import random
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+from crdtsync import errors
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.spec import Flow
+
+log = logging.getLogger("crdtsync.hub")
+
+WAKE = 0.2  # s between looks at whether to stop or pause
+DEFAULTS = Flow("", "", "in")
+
+
+def backoff(flow: Flow, failures: int) -> float:
+    """Seconds to wait after so many failures in a row, with jitter."""
+    return min(flow.backoff * 2.0 ** min(failures - 1, 40), flow.backoff_max) * random.uniform(0.5, 1)
+
+
+class Worker:
+    """`job` is called again and again.  It returns when it has nothing more to do for now, and soon after `stop`.
+
+    States: `running`, `paused`, `waiting`, `retrying`, `open` (the circuit breaker), `fallback` (to scheduled batches).
+    """
+
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        name: str,
+        job: Callable[[Worker], None],
+        system: str = "",
+        flows: list[Flow] | None = None,
+    ) -> None:
+        self.pipeline, self.name, self.system, self.flows = pipeline, name, system, flows or []
+        self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
+        self._job, self._stopping = job, threading.Event()
+        self._connector: Connector | None = None
+        self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
+
+    @property
+    def connector(self) -> Connector:
+        """This thread's instance, which is replaced after a failure."""
+        if self._connector is None:
+            self._connector = new_connector(self.pipeline.config, self.system)
+        return self._connector
+
+    @property
+    def stopping(self) -> bool:
+        return self._stopping.is_set()
+
+    @property
+    def paused(self) -> bool:
+        return any(map(self.pipeline.paused, self.flows))
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    def join(self, timeout: float) -> bool:
+        """Whether it has ended."""
+        self._thread.join(max(timeout, 0))
+        return not self._thread.is_alive()
+
+    def sleep(self, seconds: float) -> None:
+        self._stopping.wait(seconds)
+
+    def yield_to_critical(self) -> None:
+        """Backpressure: wait a bounded time for critical flows to work off their backlog."""
+        deadline = time.monotonic() + 1
+        while self.pipeline.behind and not self.stopping and time.monotonic() < deadline:
+            self.sleep(0.005)
+
+    def succeeded(self) -> None:
+        if self.failures:
+            log.info("%s works again", self.name)
+        self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, time.time()
+
+    def status(self) -> dict[str, Any]:
+        return {"state": self.state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
+
+    def disconnect(self) -> None:
+        connector, self._connector = self._connector, None
+        try:
+            if connector is not None:
+                connector.close()
+        except Exception as error:
+            log.debug("%s: closing failed: %s", self.name, type(error).__name__)
+
+    def _run(self) -> None:
+        while not self.stopping:
+            try:
+                if self.paused:
+                    self.state = "paused"
+                    self.disconnect()
+                    self.sleep(WAKE)
+                else:
+                    self.state = self.state if self.failures else "running"
+                    self._job(self)
+            except errors.Closed:
+                break
+            except Exception as error:
+                self.disconnect()
+                if not self.stopping:
+                    self.sleep(self._failed(error))
+        self.disconnect()
+
+    def _failed(self, error: Exception) -> float:
+        """Count and log a failure.  Returns how long to wait."""
+        flow = self.flows[0] if self.flows else DEFAULTS
+        expected = isinstance(error, Unavailable | errors.CrdtsyncError)
+        message = self.pipeline.config.redact(str(error) if expected else f"{type(error).__name__}: {error}").strip()[
+            :1000
+        ]
+        self.failures += 1
+        for each in self.flows:
+            self.pipeline.stats.count(each.name, "out" if self.name.startswith("out/") else "in", "failed")
+        state, delay = "retrying", backoff(flow, self.failures)
+        if self.failures >= flow.breaker_failures:
+            state, delay = ("fallback", flow.every) if flow.fallback else ("open", flow.breaker_pause)
+        delay = max(delay, error.retry_after if isinstance(error, Unavailable) else 0)
+        if (state, message) != (self.state, self.error):
+            log.warning("%s failed (%s, next attempt in %.1f s): %s", self.name, state, delay, message)
+            log.debug("%s failed at:\n%s", self.name, _frames(error))
+        self.state, self.error = state, message
+        return delay
+
+
+def _frames(error: BaseException) -> str:
+    """A traceback without the message, which may hold secrets."""
+    return "".join(traceback.format_tb(error.__traceback__))
