@@ -17,7 +17,8 @@ it closes the instance, waits, makes a new one and resumes at the last stored po
 a timeout.
 
 Values are None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts of
-those.  So are positions and references, which the hub stores and hands back unchanged.
+those.  So are positions and references, which the hub stores and hands back unchanged.  `crdtsync.hub.connector_faults`
+has the checks of what a connector returns.
 """
 
 from __future__ import annotations
