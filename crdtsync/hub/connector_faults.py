@@ -50,7 +50,7 @@ def describe(error: BaseException) -> str:
     return f"{text}: {error}" if str(error) else text
 
 
-def _subclasses(base: type) -> Iterator[type]:
+def _subclasses(base: type[Connector]) -> Iterator[type[Connector]]:
     for kind in base.__subclasses__():
         yield kind
         yield from _subclasses(kind)
