@@ -318,10 +318,14 @@ class Bucket(TypedAccessors, BulkCalls):
 
     # -- listing
 
-    def keys(self, prefix: str = "") -> Iterator[str]:
-        """Yield each non-empty key that starts with `prefix` once, in UTF-8 byte order."""
+    def keys(self, prefix: str = "", after: str = "") -> Iterator[str]:
+        """Yield each non-empty key that starts with `prefix` and sorts after `after` once, in UTF-8 byte order."""
         start = self._prefix(prefix)
-        return (name.decode() for name in self.names(start))
+        try:
+            last = keys.check_name(after, "The key in `after`", least=0)
+        except InvalidKey as error:
+            raise self.refused(error) from None
+        return (name.decode() for name in self.names(start, keys.after_name(last) if last else b""))
 
     def names(self, prefix: bytes, after: bytes = b"", start: int = 0) -> Iterator[bytes]:
         """Yield the encoded non-empty keys after the row key `after` (see keys.after_name), in order.

@@ -172,12 +172,13 @@ class Node(TypedAccessors, BulkCalls):
     def _bulk(self) -> Bucket:
         return self._default
 
-    def keys(self, prefix: str = "") -> Iterator[str]:
+    def keys(self, prefix: str = "", after: str = "") -> Iterator[str]:
         """Yield each non-empty key that starts with `prefix` once, in UTF-8 byte order.
 
+        With `after`, which need not exist, the listing starts at the first greater key and reads no earlier one.
         Keys are read in slices, so writers are not blocked. Keys that change meanwhile may or may not be included.
         """
-        return self._default.keys(prefix)
+        return self._default.keys(prefix, after)
 
     def items(self, prefix: str = "") -> Iterator[Item]:
         """Yield (key, type, value) of every object whose key starts with `prefix`, ordered by key and then type."""
