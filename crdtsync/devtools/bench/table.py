@@ -7,15 +7,14 @@ from collections.abc import Iterable, Sequence
 from crdtsync.devtools.bench.plots import number
 from crdtsync.devtools.bench.targets import NOT_JUDGED, Verdict
 
-COLUMNS = ("id", "measure", "crdtsync", "peer", "ratio", "goal", "samples: range", "met")
+COLUMNS = ("id", "measure", "crdtsync", "peer", "ratio", "floor", "goal", "samples: range", "met")
 
 
 def cells(row: Verdict) -> list[str]:
     """Return one target's cells, in the order of COLUMNS."""
     peer = row.peer if row.peer_figure is None else f"{row.peer} {quantity(row.peer_figure, row.unit)}"
-    met = f"{row.met}{', scaled down' if row.scaled else ''}" if row.judged else NOT_JUDGED
     ours, ratio = quantity(row.figure, row.unit), quantity(row.ratio, "")
-    return [row.target.id, row.target.what, ours, peer, ratio, goal(row), _samples(row.samples), met]
+    return [row.target.id, row.target.what, ours, peer, ratio, floor(row), goal(row), _samples(row.samples), _met(row)]
 
 
 def footnotes(rows: Sequence[Verdict]) -> list[str]:
@@ -42,11 +41,26 @@ def goal(row: Verdict) -> str:
     return " and ".join(f"{sign} {quantity(bound, unit)}" for sign, bound in bounds if bound is not None)
 
 
+def floor(row: Verdict) -> str:
+    """Format a target's floor like its goal, or return "" if it has none."""
+    if row.target.floor is None:
+        return ""
+    sign = "≥" if row.target.most is None else "≤"
+    return f"{sign} {quantity(row.target.floor, '' if row.target.relative else row.unit)}"
+
+
 def quantity(value: float | None, unit: str) -> str:
     """Format a figure with its unit, or return "" for None."""
     if value is None:
         return ""
     return f"{number(value)}/s" if unit in ("1/s", "rows/s") else f"{number(value)} {unit}".rstrip()
+
+
+def _met(row: Verdict) -> str:
+    if not row.judged:
+        return NOT_JUDGED
+    met = "floor only" if row.met == "no" and row.floor_met else row.met
+    return f"{met}, scaled down" if row.scaled else met
 
 
 def _samples(values: Sequence[float]) -> str:

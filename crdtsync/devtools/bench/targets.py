@@ -40,6 +40,14 @@ class Verdict(msgspec.Struct, frozen=True):
         """Whether the run decides the target."""
         return self.met in ("yes", "no")
 
+    @property
+    def floor_met(self) -> bool:
+        """Whether the target has a floor, and the run shows that the value is no worse."""
+        floor, value = self.target.floor, self.value
+        if floor is None or value is None or not self.judged:
+            return False
+        return value >= floor if self.target.most is None else value <= floor
+
 
 def verdicts(runs: Iterable[Run]) -> list[Verdict]:
     """Evaluate all targets of these runs in id order, each against the run that fits it best."""

@@ -33,6 +33,7 @@ class Target(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     peer_figure: str = ""  # the peer's figure, if its name differs
     least: float | None = None
     most: float | None = None
+    floor: float | None = None  # the worst acceptable value, on the way to the goal `least` or `most`
     repetitions: int = 5  # minimum for evaluating it
     size: str = ""  # the only size at which it is evaluated; empty: any
     scale: dict[str, int] = {}  # the parameters that the target names; a run with smaller ones is marked scaled down
@@ -117,6 +118,9 @@ def load(path: Path) -> Workload:
         raise ConfigError(f"{path}: {error}.") from error
     if found.loop not in LOOPS:
         raise ConfigError(f"{path}: loop is {found.loop!r}; it must be one of {', '.join(LOOPS)}.")
+    for target in found.targets:
+        if target.floor is not None and (target.least is None) == (target.most is None):
+            raise ConfigError(f"{path}: target {target.id} has a floor, so it needs exactly one of least and most.")
     return msgspec.structs.replace(found, name=path.stem)
 
 

@@ -161,7 +161,7 @@ def test_full_size_run_is_reported_beside_default_runs_for_its_targets(tmp_path:
         ("P1", 120.0, "yes"), ("P3", 7.0, "no"),
     ]  # fmt: skip
     text = markdown(runs)
-    assert "| 7/s |  |  | ≥ 100/s | 1 | no |" in text and "### Made up, size full (`made`)" in text
+    assert "| 7/s |  |  |  | ≥ 100/s | 1 | no |" in text and "### Made up, size full (`made`)" in text
     assert "made (1)" in text
     assert {row.met for row in verdicts([once]) if row.target.id == "P1"} == {"not judged: 1 of 5 required repetitions"}
     once.repetitions, once.systems["crdtsync"] = (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +10,7 @@ import pytest
 
 from crdtsync.cli.commands.bench import chosen
 from crdtsync.devtools.bench.adapters import adapter, postgres_server
+from crdtsync.devtools.bench.adapters.orders import Orders
 from crdtsync.devtools.bench.drivers import hub_webhooks
 from tests.devtools.bench.test_everyday import failed, sample
 
@@ -19,7 +21,7 @@ def require(system: str) -> None:
 
 
 def test_group_has_every_hub_target() -> None:
-    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {"H1", "H2", "H3", "H4"}
+    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {f"H{n}" for n in range(1, 7)}
 
 
 def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -50,3 +52,46 @@ def test_debezium_reads_every_change(tmp_path: Path) -> None:
     require("debezium")
     found = sample("hub-changes", "debezium", tmp_path)
     assert found.checks and found.right, found.checks
+
+
+@pytest.mark.long
+def test_one_way_hub_copies_the_table(tmp_path: Path) -> None:
+    require("hub-one-way")
+    found = sample("hub-tables", "hub-one-way", tmp_path)
+    assert found.checks and found.right, found.checks
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("server", "change", "check"),
+    [
+        ("target", "total = total + 0.01", "both tables are equal"),
+        ("source", "total = total", "nothing is written back to the source"),
+    ],
+)
+def test_stray_write_to_a_table_is_noticed(
+    server: str, change: str, check: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    require("postgres-replication")
+
+    def write(self: Any) -> None:
+        getattr(self, server).server.query(f"UPDATE orders SET {change} WHERE id = 7")
+
+    monkeypatch.setattr(adapter("postgres-replication"), "settle", write)
+    assert failed(sample("hub-tables", "postgres-replication", tmp_path).checks) == [check]
+
+
+def test_backlog_has_not_arrived_while_an_earlier_row_is_missing(tmp_path: Path) -> None:
+    require("postgres-replication")
+    with closing(postgres_server.Postgres(tmp_path)) as server:
+        orders, late = Orders(server), [range(3, 4), range(0)]
+        orders.insert(range(3), 10)
+        orders.insert(range(4, 10), 10)
+        polled = []
+
+        def wait_for(done: Any) -> None:
+            polled.append(done())
+            orders.insert(late.pop(), 10)
+
+        orders.arrival(range(10), "new", wait_for)
+    assert polled == [True, False]  # first the last row, then the missing one

@@ -54,16 +54,17 @@ def test_suite_has_every_target_with_its_goal() -> None:
         goals.setdefault(row.target.id, []).append(table.goal(row) + " of the peer" * row.target.relative)
     ratios = {
         "C1": "≥ 5.1", "E1": "≥ 2", "E3": "≥ 1.5", "E4": "≥ 1", "E5": "≥ 0.5", "E6": "≥ 0.9", "E7": "≥ 2",
-        "H3": "≥ 0.5", "S2": "≤ 2.5", "S4": "≥ 0.8", "S5": "≥ 1", "S6": "≥ 1.2", "S7": "≤ 2", "S8": "≥ 1", "S9": "≥ 3",
+        "H3": "≥ 0.5", "H5": "≥ 0.35", "H6": "≥ 0.2",
+        "S2": "≤ 2.5", "S4": "≥ 0.8", "S5": "≥ 1", "S6": "≥ 1.2", "S7": "≤ 2", "S8": "≥ 1", "S9": "≥ 3",
         "S10": "≥ 1",
     }  # fmt: skip
     assert goals == {id: [f"{goal} of the peer"] for id, goal in ratios.items()} | {
-        "E2": ["≥ 2 of the peer"] * 3, "H1": ["≥ 1 of the peer", "≥ 10,000/s"], "H2": ["≤ 100 ms"],
+        "E2": ["≥ 2 of the peer"] * 3, "H1": ["≥ 2 of the peer", "≥ 10,000/s"], "H2": ["≤ 100 ms"],
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"],
     }  # fmt: skip
     assert list(goals)[-2:] == ["S9", "S10"]
     assert all(bool(each.targets) == bool(each.suite) for each in map(workload.find, workload.names()))
-    assert sum(each.suite.seconds for each in workload.suite() if each.suite) <= 14 * 60
+    assert sum(each.suite.seconds for each in workload.suite() if each.suite) <= 15 * 60
 
 
 @pytest.mark.parametrize(
@@ -115,11 +116,11 @@ def test_suite_is_run_reported_and_published(
     save(good, merge)
     publish.main([str(out)], root)
     assert set(os.listdir(root / publish.RESULTS)) == {f"{each.name}-suite.json" for each in workload.suite()}
-    assert "| S9 | merge a received delta | 1/s | Loro 1/s | 1 | ≥ 3 | 3: 1 to 1 | no |" in (
+    assert "| S9 | merge a received delta | 1/s | Loro 1/s | 1 |  | ≥ 3 | 3: 1 to 1 | no |" in (
         (root / publish.PAGE).read_text()
     )
     readme = (root / publish.README).read_text()
-    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**10 of the 27 judged goals are not" in readme
+    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**11 of the 29 judged goals are not" in readme
 
 
 def test_smaller_run_is_marked_and_a_quick_one_is_not_judged() -> None:
@@ -127,7 +128,7 @@ def test_smaller_run_is_marked_and_a_quick_one_is_not_judged() -> None:
     ours, peer = synthetic.measured([10.0, 30.0, 20.0, 20.0, 20.0]), synthetic.measured([20.0] * 5)
     small, full = (synthetic.run({"crdtsync": ours, "peer": peer}, (target,)) for _ in range(2))
     (row,) = verdicts([small])
-    assert table.cells(row)[2:] == ["20/s", "Peer 20/s", "1", "≥ 0.5", "5: 0.5 to 1.5", "yes, scaled down"]
+    assert table.cells(row)[2:] == ["20/s", "Peer 20/s", "1", "", "≥ 0.5", "5: 0.5 to 1.5", "yes, scaled down"]
     assert table.footnotes([row]) == [
         "P2 scaled down: `seconds` is 1 instead of 1,000. `crdtsync bench run made` runs the full size."
     ]

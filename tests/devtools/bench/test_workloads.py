@@ -26,7 +26,9 @@ IDS = [each.name for each in ALL]
 MAY_BE_ZERO = {
     "behind", "fairness", "rounds", "memory", "memory_mb", "memory_growth_mb", "written_mb",
     "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
+    "reader_cpu",
 }  # fmt: skip
+SLOW = {"debezium", "hub-one-way"}  # systems that take long to start, and have `long` tests in test_hub.py
 
 
 @pytest.mark.parametrize("found", ALL, ids=IDS)
@@ -64,10 +66,10 @@ def test_every_driver_and_adapter_is_used() -> None:
 def test_driver_measures_and_checks(found: workload.Workload, tmp_path: Path) -> None:
     """Run each driver in this process, on crdtsync and on every installed peer system.
 
-    Running in a subprocess is tested once, below. Debezium starts slowly, so it has a `long` test in test_hub.py.
+    Running in a subprocess is tested once, below.
     """
     module = driver(found.driver)
-    for system in (name for name in found.systems if name != "debezium" and not adapter(name).missing()):
+    for system in (name for name in found.systems if name not in SLOW and not adapter(name).missing()):
         place = tmp_path / system
         place.mkdir()
         task = Task(found.driver, system, found.at("quick"), str(place), seed=1)

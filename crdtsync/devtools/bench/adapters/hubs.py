@@ -7,6 +7,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -23,6 +24,7 @@ from crdtsync.devtools.bench.timing import same
 
 ENTITY = "record"
 WAIT_SECONDS = 3600.0  # for the hub to finish; the timeout of a workload is mostly shorter
+STATUS_SECONDS = 0.1  # between requests for the hub's status, which cost the hub some CPU time
 CHECKED_IN_STORE = 1000  # records, spread evenly: each one takes a round trip
 
 
@@ -30,6 +32,12 @@ def hub_missing() -> str:
     """Return why the hub cannot run here, or "" if it can."""
     absent = [name for name in ("jmespath", "msgpack", "uvicorn") if importlib.util.find_spec(name) is None]
     return f"the package {absent[0]} is not installed (pip install 'crdtsync[hub]')" if absent else ""
+
+
+def _caught_up(flow: dict[str, Any]) -> bool:
+    """Return whether a flow in the hub's status has nothing left to do. Only an inbound flow always has a backfill."""
+    backfilled = flow["backfill"]["state"] == "done" if flow["backfill"] else flow["direction"] == "out"
+    return bool(backfilled and flow["lag"] == 0)
 
 
 class HubProcess:
@@ -60,6 +68,20 @@ class HubProcess:
     def wait_for(self, done: Callable[[], object], seconds: float = WAIT_SECONDS) -> None:
         """Wait until `done` is true. Raises EnvironmentFault if the hub exits or the wait times out."""
         wait_until(done, "The hub has ended, or makes no progress.", self.process, seconds)
+
+    def wait_until_idle(self) -> None:
+        """Wait until every flow runs, has finished its backfill and has no backlog."""
+        self.wait_for(self._idle)
+
+    def _idle(self) -> bool:
+        from crdtsync.hub.operations import NotFound, description, status
+
+        time.sleep(STATUS_SECONDS)
+        try:
+            found = status.status(description.find(self.client))
+        except NotFound:  # the node serves before its hub has started
+            return False
+        return bool(found["healthy"]) and all(map(_caught_up, found["flows"]))
 
     def check_store(self, ids: Sequence[int], expected: Callable[[int], Record]) -> Check:
         """Compare some of the records in the store."""

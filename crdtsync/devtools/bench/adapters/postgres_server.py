@@ -66,15 +66,15 @@ class Postgres:
             self._folder = Path(tempfile.mkdtemp(prefix="crdtsync-bench-postgres-"))
             os.chown(self._folder, NOBODY, NOBODY)
             user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
-        self._folder.mkdir(exist_ok=True)
+        self._folder.mkdir(parents=True, exist_ok=True)
         self.dsn = f"postgresql://postgres@{LOOPBACK}:{self.port}/postgres"
         programs, options = binaries() or Path(), {"cwd": self._folder, "stdout": subprocess.DEVNULL, **user}
         initdb = ["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
         subprocess.run([programs / "initdb", *initdb], check=True, **options)
         arguments = ["-D", "data", "-p", str(self.port), *(f"--{name}={value}" for name, value in SETTINGS.items())]
-        self._process = subprocess.Popen([programs / "postgres", *arguments], stderr=subprocess.DEVNULL, **options)
+        self.process = subprocess.Popen([programs / "postgres", *arguments], stderr=subprocess.DEVNULL, **options)
         try:
-            wait_until(self._connect, "PostgreSQL does not answer.", self._process)
+            wait_until(self._connect, "PostgreSQL does not answer.", self.process)
         except BaseException:
             self._stop()
             raise
@@ -92,20 +92,21 @@ class Postgres:
     def insert(self, ids: range, at_once: int) -> None:
         """Add rows, `at_once` in a transaction."""
         values = ", ".join(map(_value, FIELDS))
-        self._in_transactions(
+        self.in_transactions(
             f"INSERT INTO {TABLE} SELECT id, {values} FROM generate_series(low, high) id", ids, at_once
         )
 
     def update(self, ids: range, at_once: int) -> None:
         """Change one column of each row, `at_once` rows in a transaction."""
         statement = f"UPDATE {TABLE} SET {UPDATED} = {_value('new')} WHERE id BETWEEN low AND high"
-        self._in_transactions(statement, ids, at_once)
+        self.in_transactions(statement, ids, at_once)
 
     def update_one(self, id: int) -> None:
         """Change one column of one row, in one round trip."""
         self._cursor.execute(f"UPDATE {TABLE} SET {UPDATED} = {_value('new')} WHERE id = %s", (id,))
 
-    def _in_transactions(self, statement: str, ids: range, at_once: int) -> None:
+    def in_transactions(self, statement: str, ids: range, at_once: int) -> None:
+        """Run a statement for each `at_once` ids, which it knows as `low` to `high`, and commit after each."""
         self._cursor.execute(f"""
             DO $$ DECLARE high bigint; BEGIN
                 FOR low IN {ids.start}..{ids.stop - 1} BY {at_once} LOOP
@@ -116,16 +117,28 @@ class Postgres:
             END $$
         """)
 
+    def query(self, statement: str, *arguments: object) -> list[tuple[Any, ...]]:
+        """Run a statement, and return its rows if it has any."""
+        self._cursor.execute(statement, arguments or None)
+        return list(self._cursor.fetchall()) if self._cursor.description else []
+
+    def log_position(self) -> str:
+        """Return the end of the write-ahead log."""
+        return str(self.query("SELECT pg_current_wal_lsn()")[0][0])
+
+    def confirmed(self, position: str) -> bool:
+        """Return whether the reader of every replication slot has confirmed the log up to a position."""
+        return not self.query("SELECT 1 FROM pg_replication_slots WHERE confirmed_flush_lsn < %s", position)
+
     def streaming(self) -> bool:
         """Return whether a reader is streaming from a replication slot."""
-        self._cursor.execute("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'")
-        return bool(self._cursor.fetchall())
+        return bool(self.query("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"))
 
     def close(self) -> None:
         self._connection.close()
         self._stop()
 
     def _stop(self) -> None:
-        self._process.send_signal(signal.SIGQUIT)  # SIGKILL would leave the backends behind
-        self._process.wait()
+        self.process.send_signal(signal.SIGQUIT)  # SIGKILL would leave the backends behind
+        self.process.wait()
         shutil.rmtree(self._folder, ignore_errors=True)

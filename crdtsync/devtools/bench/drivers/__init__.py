@@ -38,6 +38,7 @@ DRIVERS = {
     "register_writes": "crdtsync.devtools.bench.drivers.register_writes",
     "counter_calls": "crdtsync.devtools.bench.drivers.counter_calls",
     "hub_changes": "crdtsync.devtools.bench.drivers.hub_changes",
+    "hub_tables": "crdtsync.devtools.bench.drivers.hub_tables",
     "hub_latency": "crdtsync.devtools.bench.drivers.hub_latency",
     "hub_webhooks": "crdtsync.devtools.bench.drivers.hub_webhooks",
     "hub_backfill": "crdtsync.devtools.bench.drivers.hub_backfill",
