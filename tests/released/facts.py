@@ -7,15 +7,18 @@ import inspect
 import io
 import re
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import click
 import msgspec
 
 import crdtsync
 from crdtsync.datatypes.registry import BY_NAME, VERBS
+from crdtsync.hub import spec
+from crdtsync.hub.connectors import BUILT_IN, ENTRY_POINTS
 from crdtsync.ops.bench import workload
 from crdtsync.ops.cli import main as cli
 from crdtsync.ops.maelstrom.workloads import WORKLOADS
@@ -23,7 +26,13 @@ from crdtsync.ops.metrics.table import HISTOGRAMS, METRICS
 from crdtsync.ops.settings.table import OTHER_VARIABLES, settings
 from crdtsync.replication.peers import NODE_STATES
 from crdtsync.sim.__main__ import main as simulate
+from crdtsync.testing import plugin
+from crdtsync.testing.shopify.__main__ import main as shopify
+from crdtsync.testing.woocommerce.__main__ import main as woocommerce
 from crdtsync.transport.pb import admin_pb2, data_pb2, replication_pb2
+from crdtsync.web.metrics import hub as hub_metrics
+
+from . import hub_file, routes
 
 ROOT = Path(crdtsync.__file__).parent.parent
 Section = dict[str, list[str]]
@@ -32,14 +41,21 @@ Section = dict[str, list[str]]
 def collect(objects: dict[str, Any], directory: Path) -> dict[str, Section]:
     """All sections.  `objects` are those of `live_objects`."""
     commands = dict(_commands(click.Context(cli.crdtsync, info_name="crdtsync")))
+    programs = {"sim": lambda: simulate(["--help"]), "shopify stand-in": shopify, "woocommerce stand-in": woocommerce}
+    flags = {name: _program_flags(main) for name, main in programs.items()}
+    required = {name: _required(each) for name, each in commands.items()}
+    metrics = (*METRICS, *hub_metrics.METRICS)
     return {
         "exports": {name: sorted(each.__all__) for name, each in objects.items() if hasattr(each, "__all__")},
         "tuples": {name: [",".join(each._fields)] for name, each in objects.items() if isinstance(each, tuple)},
-        "commands": {name: _command(each) for name, each in commands.items()} | {"sim": _simulator_flags()},
-        "required": {name: _required(each) for name, each in commands.items()},
+        "commands": {name: _command(each) for name, each in commands.items()} | flags,
+        "required": required | dict(hub_file.required_keys()) | dict(routes.required_parameters()),
+        "hub file": dict(hub_file.keys()),
+        "flow defaults": dict(hub_file.flow_defaults()),
+        "routes": dict(routes.api_routes()) | dict(routes.pages(objects["serve_http()"].address)),
         "settings": {name: [each.kind, each.flag, each.variable] for name, each in settings().items()},
         "errors": {name: _error(each) for name, each in inspect.getmembers(crdtsync.errors, _is_error)},
-        "metrics": {each.name: [each.kind, f"labels={','.join(each.labels)}"] for each in METRICS},
+        "metrics": {each.name: [each.kind, f"labels={','.join(each.labels)}"] for each in metrics},
         "status": _status(directory),
         "protobuf": dict(_protobuf()),
         "types": {name: [f"byte={info.code.hex()}"] for name, info in BY_NAME.items()},
@@ -80,9 +96,14 @@ def _required(command: click.Command) -> list[str]:
     return options + [f"arg{position}" for position, each in enumerate(_arguments(command)) if each.required]
 
 
-def _simulator_flags() -> list[str]:
-    with contextlib.redirect_stdout(io.StringIO()) as text, contextlib.suppress(SystemExit):
-        simulate(["--help"])
+def _program_flags(main: Callable[[], object]) -> list[str]:
+    """The flags in the help of a program that uses argparse."""
+    with (
+        mock.patch("sys.argv", ["program", "--help"]),
+        contextlib.redirect_stdout(io.StringIO()) as text,
+        contextlib.suppress(SystemExit),
+    ):
+        main()
     return sorted(set(re.findall(r"\[(--[a-z-]+)", text.getvalue())))
 
 
@@ -158,11 +179,15 @@ def _names() -> Section:
     structs = (crdtsync.Config, crdtsync.ServeConfig, crdtsync.ConnectConfig)
     return {
         "bench workloads": workload.names(),
+        "connectors": sorted(BUILT_IN),
+        "entry points": [ENTRY_POINTS, *sorted(project["entry-points"])],
         "exit codes": [str(code) for code in cli.EXIT_CODES],
         "extras": sorted(project["optional-dependencies"]),
-        "histograms": [each.name for each in HISTOGRAMS],
+        "fixtures": [name for name in vars(plugin) if name.startswith("crdtsync_")],
+        "histograms": [*(each.name for each in HISTOGRAMS), hub_metrics.LATENCY],
         "loggers": sorted(set(re.findall(r'getLogger\("(crdtsync[\w.]*)"\)', source))),
         "maelstrom workloads": sorted(WORKLOADS),
+        "merge policies": list(spec.POLICIES),
         "scripts": sorted(project["scripts"]),
         "states": sorted(NODE_STATES),
         "variables": sorted(OTHER_VARIABLES),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import math
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -17,11 +18,14 @@ from typing import Any
 
 import crdtsync
 
+from .hub_objects import hub_objects
+
 ATTRIBUTE, PROTOCOL = "attribute", "protocol"  # PROTOCOL: a special method such as __iter__
 BINDING_ERROR = r"keyword|positional|required|takes .*argument|multiple values"
-TYPES = ("gcounter", "pncounter", "gset", "orset", "lwwregister", "mvregister", "flag", "map")
+TYPES = ("gcounter", "pncounter", "gset", "orset", "lwwregister", "mvregister", "flag", "map", "rankedregister",
+         "maxregister", "minregister", "fwwregister", "ledger", "boundedcounter")  # fmt: skip
 MODULES = ("", ".aio", ".backup", ".client", ".node", ".service", ".ops.metrics", ".ops.logs", ".ops.cli.main", ".sim",
-           ".sim.study")  # fmt: skip
+           ".sim.study", ".web", ".testing", ".testing.shopify", ".testing.woocommerce")  # fmt: skip
 
 
 @contextmanager
@@ -49,9 +53,34 @@ def live_objects(directory: Path) -> Iterator[dict[str, Any]]:
             "backup.restore()": backup.restore([file], directory / "restored"),
             "MetricsServer()": found["crdtsync.ops.metrics"].MetricsServer(node, "127.0.0.1:0"),
         }  # fmt: skip
+        found |= _feed_objects(node, client, stack) | _testing_objects(found, stack) | hub_objects(directory, stack)
         runner = enter(asyncio.Runner())
         found |= runner.run(_async_objects(node, server.address, stack, runner))
         yield found
+
+
+def _feed_objects(node: crdtsync.Node, client: crdtsync.Client, stack: ExitStack) -> dict[str, Any]:
+    consumer = stack.enter_context(node.consumer("embedded"))
+    seats = node.boundedcounter("seats")
+    seats.increment()
+    return {
+        "node.consumer()": consumer,
+        "client.consumer()": stack.enter_context(client.consumer("remote")),
+        "ChangeBatch()": consumer.next(20),
+        "ConsumerInfo()": node.consumers()[0],
+        "reservation": seats.reserve(1),
+    }
+
+
+def _testing_objects(modules: dict[str, Any], stack: ExitStack) -> dict[str, Any]:
+    enter = stack.enter_context
+    cluster = enter(modules["crdtsync.testing"].Cluster(1))
+    return {
+        "Cluster()": cluster,
+        "SyncProgress()": cluster.add_edge(buckets=["default"]).sync_now(20),
+        "ShopifyStandIn()": enter(modules["crdtsync.testing.shopify"].ShopifyStandIn()),
+        "WooCommerceStandIn()": enter(modules["crdtsync.testing.woocommerce"].WooCommerceStandIn()),
+    }
 
 
 def _family(name: str, root: Any) -> dict[str, Any]:
@@ -101,7 +130,7 @@ def incompatibility(owner: Any, name: str, released: str) -> str:
         return "is no longer callable"
     if inspect.iscoroutinefunction(member) != released.startswith("async "):
         return "has changed between blocking and async"
-    old = inspect.signature(eval(f"lambda {released.removeprefix('async ')[1:-1]}: None"))
+    old = inspect.signature(eval(f"lambda {released.removeprefix('async ')[1:-1]}: None", {"inf": math.inf}))
     try:
         new = inspect.signature(member)
     except ValueError:  # compiled without a signature

@@ -1,19 +1,22 @@
-"""Programs written against release 0.1.0 keep working: additions pass, removals and incompatible changes fail."""
+"""Programs written against a release keep working: additions pass, removals and incompatible changes fail."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
 from types import SimpleNamespace
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import pytest
+from msgspec import Meta
 
 from tests.released import facts
 from tests.released.objects import ATTRIBUTE, incompatibility, live_objects
-from tests.released.snapshot import FILE
+from tests.released.schemas import accepted
+from tests.released.snapshot import FOLDER
 
-RELEASED = json.loads(FILE.read_text())
+RELEASES = {path.stem: json.loads(path.read_text()) for path in sorted(FOLDER.glob("*.json"))}
+SECTIONS = [(version, name) for version in RELEASES for name in RELEASES[version] if name not in ("python", "required")]
 
 
 @pytest.fixture(scope="module")
@@ -27,10 +30,11 @@ def current(objects: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) -
     return facts.collect(objects, tmp_path_factory.mktemp("facts"))
 
 
-def test_python_members_accept_released_calls(objects: dict[str, Any]) -> None:
+@pytest.mark.parametrize("version", RELEASES)
+def test_python_members_accept_released_calls(objects: dict[str, Any], version: str) -> None:
     problems = [
         f"{owner}.{name} {problem}; released: {released}"
-        for owners, members in RELEASED["python"].items()
+        for owners, members in RELEASES[version]["python"].items()
         for owner in owners.split()
         for name, released in members.items()
         if (problem := incompatibility(objects[owner], name, released))
@@ -38,16 +42,24 @@ def test_python_members_accept_released_calls(objects: dict[str, Any]) -> None:
     assert not problems, "\n".join(problems)
 
 
-@pytest.mark.parametrize("section", sorted(RELEASED.keys() - {"python", "required"}))
-def test_nothing_was_removed_or_changed(current: dict[str, facts.Section], section: str) -> None:
-    now, released = current[section], RELEASED[section]
+@pytest.mark.parametrize(("version", "section"), SECTIONS)
+def test_nothing_was_removed_or_changed(current: dict[str, facts.Section], version: str, section: str) -> None:
+    now, released = current[section], RELEASES[version][section]
     assert not released.keys() - now.keys()
     assert not {name: lost for name in released if (lost := set(released[name]) - set(now[name]))}
 
 
-def test_no_command_requires_more_arguments(current: dict[str, facts.Section]) -> None:
-    now, released = current["required"], RELEASED["required"]
+@pytest.mark.parametrize("version", RELEASES)
+def test_no_command_table_or_route_requires_more(current: dict[str, facts.Section], version: str) -> None:
+    now, released = current["required"], RELEASES[version]["required"]
     assert not {name: added for name in released if (added := set(now[name]) - set(released[name]))}
+
+
+def test_the_check_tells_wider_from_narrower_values() -> None:
+    released = set(accepted(Annotated[int, Meta(ge=1, le=1000)] | Literal["all"]))
+    assert released <= set(accepted(Annotated[int, Meta(ge=0)] | Literal["all", "none"]))
+    assert released - set(accepted(Annotated[int, Meta(ge=1, le=999)] | Literal["all"])) == {"1000"}
+    assert released - set(accepted(int)) == {"'all'"}
 
 
 async def coroutine(key: Any, n: int = 1, *, sync: bool = False) -> None: ...
