@@ -52,6 +52,23 @@ def envelope(op, lsn, before=None, after=None, emitted=None, table="products"):
 
 
 @pytest.mark.parametrize(
+    ("op", "source", "metadata", "expected"),
+    [
+        ("u", {"txId": 556}, {"id": "556:24023128"}, "556"),
+        ("d", {"gtid": "3e11fa47:23"}, None, "3e11fa47:23"),
+        ("c", {"gtid": None}, {"id": "file=bin.3,pos=154"}, "file=bin.3,pos=154"),
+        ("c", {}, None, ""),
+        ("r", {"txId": 556}, None, ""),
+    ],
+)
+def test_a_change_has_the_id_of_its_transaction(connect, op, source, metadata, expected):
+    message = envelope(op, 1, {"id": 1}, {"id": 1}) | {"transaction": metadata}
+    message["source"] |= source
+    (event,) = post(connect(text()), message)
+    assert (event.error, event.transaction) == ("", expected)
+
+
+@pytest.mark.parametrize(
     ("name", "type", "key"),
     [
         ("pg_create_with_schema.json", "create", 1),

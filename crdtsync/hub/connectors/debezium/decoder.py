@@ -96,6 +96,8 @@ class Decoder:
         event = Event(name, before if operation == "d" else after, operation == "d", type=OPERATIONS[operation])
         event.time = _seconds(source)
         event.version = _seconds(envelope) or event.time
+        if operation != "r":  # a snapshot row has the id of the transaction that read it
+            event.transaction = _transaction(envelope)
         if outbox:
             return self._outbox(event)
         if operation != "r":
@@ -197,6 +199,13 @@ def _is_notice(value: Any) -> bool:
         return False
     names = value.keys()
     return names == {"ts_ms"} or names >= {"status", "data_collections"} or names >= {"source", "ddl"}
+
+
+def _transaction(envelope: Mapping[str, Any]) -> str:
+    """The database's own id comes first: Debezium's id can end in a position that differs within one transaction."""
+    source, metadata = envelope["source"], envelope.get("transaction")
+    found = source.get("txId") or source.get("txid") or source.get("gtid")  # a CloudEvent has lower-case names
+    return str(found or (metadata.get("id") if isinstance(metadata, dict) else None) or "")
 
 
 def _seconds(part: Mapping[str, Any]) -> float | None:
