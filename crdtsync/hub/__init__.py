@@ -1,5 +1,8 @@
 """The hub: keeps outside systems in step through the store.  See docs/guide/hub.md and docs/design/hub.md.
 
+`load`, `parse` and `run` start a hub in your own program.  `Connector` and the other names are for writing a connector:
+see docs/guide/connectors.md.
+
 Names are loaded on first use, so that the commands that only read the hub's state start quickly.
 """
 
@@ -12,22 +15,40 @@ from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
     from crdtsync.hub.config import load, parse
-    from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Unavailable, Write
+    from crdtsync.hub.connector import (
+        IDLE_SECONDS,
+        Connector,
+        Event,
+        Page,
+        Problem,
+        Receipt,
+        Request,
+        Result,
+        Unavailable,
+        Write,
+    )
+    from crdtsync.hub.connector_faults import ConnectorBug
     from crdtsync.hub.merge.policies import Candidate
     from crdtsync.hub.runtime.runner import Hub, run
-    from crdtsync.hub.spec import Flow, HubConfig, Table
+    from crdtsync.hub.spec import Field, Flow, HubConfig, System, Table
+    from crdtsync.hub.units import Seconds
 
 _MODULES = {
     "config": ("load", "parse"),
-    "connector": ("Connector", "Event", "Page", "Problem", "Receipt", "Request", "Result", "Unavailable", "Write"),
+    "connector": (
+        "IDLE_SECONDS", "Connector", "Event", "Page", "Problem", "Receipt", "Request", "Result", "Unavailable", "Write",
+    ),
+    "connector_faults": ("ConnectorBug",),
     "merge.policies": ("Candidate",),
     "runtime.runner": ("Hub", "run"),
-    "spec": ("Flow", "HubConfig", "Table"),
-}
+    "spec": ("Field", "Flow", "HubConfig", "System", "Table"),
+    "units": ("Seconds",),
+}  # fmt: skip
 
 __all__ = [
-    "Candidate", "Connector", "Event", "Flow", "Hub", "HubConfig", "Page", "Problem", "Receipt", "Request", "Result",
-    "Table", "Unavailable", "Write", "load", "parse", "run",
+    "IDLE_SECONDS", "Candidate", "Connector", "ConnectorBug", "Event", "Field", "Flow", "Hub", "HubConfig", "Page",
+    "Problem", "Receipt", "Request", "Result", "Seconds", "System", "Table", "Unavailable", "Write", "load", "parse",
+    "run",
 ]  # fmt: skip
 
 
