@@ -1,4 +1,4 @@
-"""Generates the reference pages for commands, settings and errors from the code.
+"""Generates the reference pages for commands, settings and errors, and the connectors' tables, from the code.
 
 python docs/generate.py            # write them; `make docs` does this first
 python docs/generate.py --check    # exit with 1 if a committed page differs; a test does this
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import click
 import msgspec
+from connector_pages import connector_pages
 
 from crdtsync import errors
 from crdtsync.cli.flags import SettingOption
@@ -234,8 +235,8 @@ PAGES = {"cli.md": cli_page, "settings.md": settings_page, "errors.md": errors_p
 
 def main() -> int:
     stale = False
-    for name, page in PAGES.items():
-        path, text = REFERENCE / name, "\n".join([*page(), NOTICE])
+    whole = [(REFERENCE / name, "\n".join([*page(), NOTICE])) for name, page in PAGES.items()]
+    for path, text in [*whole, *connector_pages()]:
         if "--check" not in sys.argv[1:]:
             path.write_text(text)
         elif not path.exists() or path.read_text() != text:

@@ -24,6 +24,7 @@ from opensearchpy import TransportError
 
 from crdtsync.hub import expressions, jsontext
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Unavailable, Write
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.documents import stored_event
 from crdtsync.hub.connectors.httpclient import check_url, without_secrets
 from crdtsync.hub.connectors.messages import record_of
@@ -54,15 +55,19 @@ _encode = msgspec.json.Encoder().encode
 
 
 class OpenSearchSettings(Table, kw_only=True):
-    url: str
-    user: str = ""
-    password: str = ""
-    api_key: str = ""
-    ca_file: str = ""
-    insecure: bool = False
-    timeout: Seconds = Seconds(30)
-    request_bytes_max: Annotated[int, msgspec.Meta(ge=1024)] = 5 << 20
-    tombstone_index: str = "crdtsync-tombstones"
+    url: Annotated[str, about("One node or a load balancer, with an optional path. `http://` only on loopback.")]
+    user: Annotated[str, about("The user for basic authentication.")] = ""
+    password: Annotated[str, about("The password of `user`.")] = ""
+    api_key: Annotated[str, about("The `encoded` value of an Elasticsearch API key.")] = ""
+    ca_file: Annotated[str, about("The authority of the server's certificate.", default="public authorities")] = ""
+    insecure: Annotated[bool, about("Allows `http://` beyond loopback.")] = False
+    timeout: Annotated[Seconds, about("The limit for each request.")] = Seconds(30)
+    request_bytes_max: Annotated[
+        int, msgspec.Meta(ge=1024), about("Larger batches are split, and a larger document is rejected.")
+    ] = 5 << 20
+    tombstone_index: Annotated[str, about("The hidden index of deleted keys. See [Deletions](#deletions).")] = (
+        "crdtsync-tombstones"
+    )
 
     def __post_init__(self) -> None:
         check_url("url", self.url, insecure=self.insecure)

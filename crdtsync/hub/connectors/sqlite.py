@@ -16,11 +16,12 @@ from dataclasses import dataclass
 from datetime import date, datetime, timedelta
 from datetime import time as time_of_day
 from functools import cached_property, lru_cache
-from typing import Any
+from typing import Annotated, Any
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.sql import literal, quote, quoted
 from crdtsync.hub.spec import Flow, Table
 from crdtsync.hub.units import Seconds
@@ -34,9 +35,11 @@ KINDS = {"JSON": "json", "BOOL": "boolean", "BOOLEAN": "boolean"}  # declared ty
 
 
 class Settings(Table, kw_only=True):
-    path: str
-    timeout: Seconds = Seconds(10)
-    check_interval: Seconds = Seconds(0.01)
+    path: Annotated[str, about("The database file, relative to the hub file. The hub does not create it.")]
+    timeout: Annotated[Seconds, about("How long to wait for another writer's lock.")] = Seconds(10)
+    check_interval: Annotated[Seconds, about("How often to look for a commit, with `PRAGMA data_version`.")] = Seconds(
+        0.01
+    )
 
     def __post_init__(self) -> None:
         if not self.path or self.path == ":memory:":

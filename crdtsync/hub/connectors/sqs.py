@@ -17,6 +17,7 @@ from msgspec import Meta
 
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import messages
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.spec import Flow, Table
 from crdtsync.hub.units import Seconds
@@ -39,16 +40,20 @@ class Failed(Unavailable):
 
 class SQS(Connector):
     class Settings(Table, kw_only=True):
-        region: str = ""
-        endpoint_url: str = ""
-        profile: str = ""
-        access_key_id: str = ""
-        secret_access_key: str = ""
-        session_token: str = ""
-        ca_file: str = ""
-        insecure: bool = False
-        wait_seconds: Annotated[int, Meta(ge=1, le=20)] = 20
-        timeout: Seconds = Seconds(30)
+        region: Annotated[str, about("The AWS region.", default="as for the AWS CLI")] = ""
+        endpoint_url: Annotated[str, about("A VPC endpoint or a compatible service.", default="AWS")] = ""
+        profile: Annotated[str, about("A profile of the AWS configuration.", default="as for the AWS CLI")] = ""
+        access_key_id: Annotated[
+            str, about("The access key.", default="as for the AWS CLI: environment, profile or role")
+        ] = ""
+        secret_access_key: Annotated[str, about("The secret of the access key.", default="as for the AWS CLI")] = ""
+        session_token: Annotated[str, about("For temporary credentials.", default="as for the AWS CLI")] = ""
+        ca_file: Annotated[str, about("Verifies the endpoint.", default="botocore's authorities")] = ""
+        insecure: Annotated[bool, about("Allows an `http://` endpoint beyond loopback.")] = False
+        wait_seconds: Annotated[
+            int, Meta(ge=1, le=20), about("The length of a long poll, from 1 to 20. A message ends it at once.")
+        ] = 20
+        timeout: Annotated[Seconds, about("The limit for each request, in addition to the long poll.")] = Seconds(30)
 
         def __post_init__(self) -> None:
             if self.endpoint_url:
@@ -57,7 +62,13 @@ class SQS(Connector):
                 raise ValueError("Set both access_key_id and secret_access_key")
 
     class Options(Table, kw_only=True):
-        format: messages.Format = "json"
+        format: Annotated[
+            messages.Format,
+            about(
+                'Outbound: `"json"` or `"cloudevents"`. Both are described in [Messages](../messages.md). '
+                "Headers are message attributes."
+            ),
+        ] = "json"
 
     @cached_property
     def client(self) -> Any:

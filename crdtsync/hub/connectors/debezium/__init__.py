@@ -5,12 +5,13 @@ from __future__ import annotations
 import base64
 from collections.abc import Iterator, Mapping
 from functools import cached_property
-from typing import Any
+from typing import Annotated, Any
 
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.debezium import values
 from crdtsync.hub.connectors.debezium.decoder import Decoder, Message
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.kafka.client import ClientSettings
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
@@ -22,11 +23,15 @@ HEADER_PREFIX = "x-debezium-"
 
 class Debezium(Connector):
     class Settings(ClientSettings, kw_only=True):
-        webhook_secret: str | list[str] = ""
-        webhook_token: str | list[str] = ""
-        topics: list[str] = []
-        outbox_table: str = ""
-        unavailable_value_placeholder: str = "__debezium_unavailable_value"
+        webhook_secret: Annotated[
+            str | list[str], about("HTTP: the sink's Standard Webhooks secret. A list allows rotation.")
+        ] = ""
+        webhook_token: Annotated[str | list[str], about("HTTP: a bearer token, for a proxy that adds one.")] = ""
+        topics: Annotated[list[str], about("Kafka: the topics to read.")] = []
+        outbox_table: Annotated[str, about("A table whose inserted rows are outbox events.")] = ""
+        unavailable_value_placeholder: Annotated[str, about("As in the settings of Debezium's PostgreSQL source.")] = (
+            "__debezium_unavailable_value"
+        )
 
         def __post_init__(self) -> None:
             super().__post_init__()
@@ -38,8 +43,19 @@ class Debezium(Connector):
                 raise ValueError("`unavailable_value_placeholder` must not be empty")
 
     class Options(Table, kw_only=True):
-        types: dict[str, str] = {}
-        primary_key: list[str] = []
+        types: Annotated[
+            dict[str, str],
+            about(
+                'Column types for events without a schema, such as `{ list_price = "decimal(2)" }`.',
+                default="from the event's schema",
+            ),
+        ] = {}
+        primary_key: Annotated[
+            list[str],
+            about(
+                "HTTP: the table's primary key columns, if `key` is another column.", default="the Kafka message key"
+            ),
+        ] = []
 
         def __post_init__(self) -> None:
             for name in self.types.values():

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.files.columns import is_type
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
@@ -17,25 +18,63 @@ OUTBOUND = ("mode", "columns", "parts_max")
 class Settings(Table, kw_only=True):
     """Keys in `[systems.NAME]`."""
 
-    path: str
-    settle: Seconds = Seconds(2)
-    marker: Annotated[str, Meta(pattern=r"^[\w.-]*$")] = ""
+    path: Annotated[
+        str,
+        about("A folder, relative to the hub file. If several nodes can run the system, all must mount the same one."),
+    ]
+    settle: Annotated[Seconds, about("How long a file must be unchanged before it is read.")] = Seconds(2)
+    marker: Annotated[
+        str,
+        Meta(pattern=r"^[\w.-]*$"),
+        about(
+            'A suffix such as `".done"`. Then `a.csv` is read once `a.csv.done` exists and is not older, '
+            "and `settle` does not apply."
+        ),
+    ] = ""
 
 
 class Options(Table, kw_only=True):
     """Keys in `[[flows]]`."""
 
-    encoding: str = ""
-    delimiter: str = ""
-    sheet: str = ""
-    decimal_mark: Literal["", ".", ","] = ""
-    date_order: Literal["", "dmy", "mdy"] = ""
-    duplicates: Literal["error", "first", "last"] = "error"
-    deleted_column: str = ""
+    encoding: Annotated[
+        str, about('Inbound: such as `"windows-1251"`. A byte order mark overrides it.', default="detected")
+    ] = ""
+    delimiter: Annotated[str, about("Inbound: one character.", default="detected")] = ""
+    sheet: Annotated[str, about("Inbound: the sheet of a workbook.", default="the one with the key column")] = ""
+    decimal_mark: Annotated[
+        Literal["", ".", ","],
+        about(
+            'Inbound: `","` reads `1.234,50`, and `"."` reads `1,234.50`, in columns that map to numeric fields.',
+            default="detected",
+        ),
+    ] = ""
+    date_order: Annotated[
+        Literal["", "dmy", "mdy"],
+        about(
+            'Inbound: `"dmy"` or `"mdy"`, for `01/02/2026` in columns that map to date and datetime fields.',
+            default="detected",
+        ),
+    ] = ""
+    duplicates: Annotated[
+        Literal["error", "first", "last"],
+        about(
+            'Inbound: for rows of one file with the same key. `"error"` uses the first and quarantines the '
+            'others. `"first"` and `"last"` use that row and skip the others.'
+        ),
+    ] = "error"
+    deleted_column: Annotated[
+        str, about("Inbound: a column in which `true`, `1`, `yes` or `x` deletes the record.")
+    ] = ""
 
-    mode: Literal["incremental", "full"] = "incremental"
-    columns: dict[str, str] = {}
-    parts_max: Annotated[int, Meta(ge=4)] = 1000
+    mode: Annotated[
+        Literal["incremental", "full"], about('Outbound: `"incremental"` or `"full"`. See [Writing](#writing).')
+    ] = "incremental"
+    columns: Annotated[dict[str, str], about('Outbound: column types, such as `{ price = "decimal(18,2)" }`.')] = {}
+    parts_max: Annotated[
+        int,
+        Meta(ge=4),
+        about("Outbound: at this many parts of under a million rows, the older half of them is merged into one."),
+    ] = 1000
 
     def __post_init__(self) -> None:
         try:

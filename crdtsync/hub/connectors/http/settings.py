@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from typing import Literal
+from typing import Annotated, Literal
 from urllib.parse import urlsplit, urlunsplit
 
 from crdtsync.hub import expressions
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.connectors.standard_webhooks import key_of
@@ -15,17 +16,21 @@ from crdtsync.hub.units import Seconds
 
 
 class HttpSettings(Table, kw_only=True):
-    webhook_secret: str | list[str] = ""
-    webhook_token: str | list[str] = ""
-    url: str = ""
-    signing_secret: str = ""
-    token: str = ""
-    headers: dict[str, str] = {}
-    ca_file: str = ""
-    insecure: bool = False
-    timeout: Seconds = Seconds(20)
-    dapr_pubsub: str = ""
-    dapr_bulk: bool = False
+    webhook_secret: Annotated[
+        str | list[str], about("Accept requests with a Standard Webhooks signature. A list allows rotation.")
+    ] = ""
+    webhook_token: Annotated[
+        str | list[str], about("Accept requests with `Authorization: Bearer TOKEN`. A list allows rotation.")
+    ] = ""
+    url: Annotated[str, about("Where the hub sends and polls: `https://`, or `http://` on loopback.")] = ""
+    signing_secret: Annotated[str, about("Sign the requests that carry records, as Standard Webhooks.")] = ""
+    token: Annotated[str, about("Sent as `Authorization: Bearer TOKEN`, or to Dapr as `dapr-api-token`.")] = ""
+    headers: Annotated[dict[str, str], about('More request headers, such as `{ X-Api-Key = "${KEY}" }`.')] = {}
+    ca_file: Annotated[str, about("Verifies the server.", default="the system's authorities")] = ""
+    insecure: Annotated[bool, about("Allows `http://` beyond loopback.")] = False
+    timeout: Annotated[Seconds, about("The limit for each response.")] = Seconds(20)
+    dapr_pubsub: Annotated[str, about("The name of a Dapr pub/sub component.")] = ""
+    dapr_bulk: Annotated[bool, about("Ask Dapr for bulk deliveries.")] = False
 
     def __post_init__(self) -> None:
         Gate(self.webhook_secret, self.webhook_token)
@@ -54,17 +59,44 @@ class HttpSettings(Table, kw_only=True):
 
 
 class HttpOptions(Table, kw_only=True):
-    path: str = ""
-    format: Literal["json", "cloudevents", "cloudevents-binary"] = "json"
-    updated_field: str = ""
-    deleted_when: str = ""
-    records: str = "@"
-    since_param: str = ""
-    since_format: Literal["iso", "seconds", "milliseconds"] = "iso"
-    overlap: Seconds = Seconds(60)
-    paging: Literal["link", "cursor", "page", "offset"] = "link"
-    next: str = ""
-    page_param: str = ""
+    path: Annotated[str, about("Appended to `url`, and may have a query. It turns on polling for an inbound flow.")] = (
+        ""
+    )
+    format: Annotated[
+        Literal["json", "cloudevents", "cloudevents-binary"],
+        about('Outbound: `"json"`, `"cloudevents"` (structured) or `"cloudevents-binary"`.'),
+    ] = "json"
+    updated_field: Annotated[
+        str,
+        about(
+            "The record's time of change: ISO 8601, or seconds or milliseconds since 1970. It orders "
+            "webhooks and polls alike."
+        ),
+    ] = ""
+    deleted_when: Annotated[
+        str, about("A condition that marks a record as deleted, such as `\"status == 'archived'\"`.")
+    ] = ""
+    records: Annotated[str, about('Polling: the array of records in a response, such as `"data.items"`.')] = "@"
+    since_param: Annotated[
+        str, about("Polling: the query parameter that selects changed records. Without it, each poll reads everything.")
+    ] = ""
+    since_format: Annotated[
+        Literal["iso", "seconds", "milliseconds"],
+        about('The form of `since_param`: `"iso"`, `"seconds"` or `"milliseconds"`.'),
+    ] = "iso"
+    overlap: Annotated[Seconds, about("How far each poll reaches back, for late commits and clock differences.")] = (
+        Seconds(60)
+    )
+    paging: Annotated[
+        Literal["link", "cursor", "page", "offset"],
+        about('How to get the next page: `"link"`, `"cursor"`, `"page"` or `"offset"`.'),
+    ] = "link"
+    next: Annotated[
+        str, about('The field of a response with the next URL or cursor. `"link"` otherwise uses the `Link` header.')
+    ] = ""
+    page_param: Annotated[
+        str, about("The query parameter for the cursor, page number or offset.", default="as `paging`")
+    ] = ""
 
     def __post_init__(self) -> None:
         for expression in filter(None, (self.updated_field, self.records, self.next)):

@@ -5,13 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
-from typing import Any
+from typing import Annotated, Any
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
 from crdtsync.hub import expressions
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Write
 from crdtsync.hub.connectors import messages
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.spec import Flow, Table
@@ -22,13 +23,20 @@ REJECTIONS = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE, K
 
 class Kafka(Connector):
     class Settings(ClientSettings, kw_only=True):
+        bootstrap_servers: Annotated[
+            str, about("The brokers as `host:port`, separated by commas.", default="required")
+        ] = ""
+
         def __post_init__(self) -> None:
             if not self.bootstrap_servers.strip():
                 raise ValueError('Add `bootstrap_servers`, such as "127.0.0.1:9092"')
             super().__post_init__()
 
     class Options(Table, kw_only=True):
-        format: messages.Format = "json"
+        format: Annotated[
+            messages.Format,
+            about('Outbound: `"json"` or `"cloudevents"`. Both are described in [Messages](../messages.md).'),
+        ] = "json"
 
     @cached_property
     def reader(self) -> Reader:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Annotated, Any, Literal, TypeVar
 
 from confluent_kafka import KafkaError, KafkaException
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
 
@@ -17,20 +18,30 @@ T = TypeVar("T")
 
 
 class ClientSettings(Table, kw_only=True):
-    bootstrap_servers: str = ""  # host:port, separated by commas
-    tls: bool = False
-    ca_file: str = ""
-    cert_file: str = ""
-    key_file: str = ""
-    sasl_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] = "PLAIN"
-    username: str = ""
-    password: str = ""
-    insecure: bool = False
-    group: str = "crdtsync"  # librdkafka wants one, though the hub neither joins it nor commits to it
-    start: Literal["earliest", "latest"] = "earliest"
-    refresh: Seconds = Seconds(30)
-    timeout: Seconds = Seconds(30)
-    properties: dict[str, str | int | bool] = {}
+    bootstrap_servers: Annotated[str, about("The brokers as `host:port`, separated by commas.")] = ""
+    tls: Annotated[bool, about("Connect with TLS. Required beyond loopback.")] = False
+    ca_file: Annotated[str, about("Verifies the brokers.", default="the system's authorities")] = ""
+    cert_file: Annotated[str, about("A client certificate.")] = ""
+    key_file: Annotated[str, about("The private key of `cert_file`.")] = ""
+    sasl_mechanism: Annotated[
+        Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"], about('Or `"SCRAM-SHA-256"` or `"SCRAM-SHA-512"`.')
+    ] = "PLAIN"
+    username: Annotated[str, about("Turns SASL on, together with `password`.")] = ""
+    password: Annotated[str, about("The SASL password.")] = ""
+    insecure: Annotated[bool, about("Allows plaintext beyond loopback.")] = False
+    group: Annotated[
+        str, about("The `group.id` that the client reports, for ACLs. The hub neither joins it nor commits to it.")
+    ] = "crdtsync"
+    start: Annotated[
+        Literal["earliest", "latest"], about('`"latest"` skips what a topic holds when the hub first reads it.')
+    ] = "earliest"
+    refresh: Annotated[Seconds, about("How often to look for new partitions, which are read from their beginning.")] = (
+        Seconds(30)
+    )
+    timeout: Annotated[Seconds, about("The limit for metadata and for the acknowledgements of a batch.")] = Seconds(30)
+    properties: Annotated[
+        dict[str, str | int | bool], about('More librdkafka properties, such as `{ "compression.type" = "zstd" }`.')
+    ] = {}
 
     def __post_init__(self) -> None:
         servers = [server.strip() for server in self.bootstrap_servers.split(",") if server.strip()]

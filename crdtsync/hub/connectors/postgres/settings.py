@@ -11,18 +11,33 @@ from msgspec import Meta
 from psycopg2.extensions import parse_dsn
 
 from crdtsync.config import is_loopback
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
 
 
 class Settings(Table, kw_only=True):
-    dsn: str
-    password: str = ""
-    slot: str = ""
-    publication: str = ""
-    timeout: Seconds = Seconds(30)
-    lsn_offset: Annotated[int, Meta(ge=0)] = 0
-    insecure: bool = False
+    dsn: Annotated[
+        str, about("A libpq URL or `key=value` string. Connect to the primary, without a transaction pooler.")
+    ]
+    password: Annotated[str, about("Replaces the one in `dsn`. `PGPASSWORD` and `~/.pgpass` work too.")] = ""
+    slot: Annotated[
+        str,
+        about(
+            "The replication slot to use or create. Two hubs need different slots.",
+            default="`crdtsync_<database>_<system>`",
+        ),
+    ] = ""
+    publication: Annotated[str, about("The publication to use or create.", default="`crdtsync_<system>`")] = ""
+    timeout: Annotated[Seconds, about("The limit for each statement, and for a wait for other transactions.")] = (
+        Seconds(30)
+    )
+    lsn_offset: Annotated[
+        int, Meta(ge=0), about("Keeps versions growing after a restore. See [Recovery](#recovery).")
+    ] = 0
+    insecure: Annotated[
+        bool, about("Allows a host beyond loopback without `sslmode` `require`, `verify-ca` or `verify-full`.")
+    ] = False
 
     def __post_init__(self) -> None:
         for key in ("slot", "publication"):
@@ -48,18 +63,23 @@ class Settings(Table, kw_only=True):
 
 
 class Options(Table, kw_only=True):
-    mode: Literal["table", "outbox", "history"] = "table"
-    # Of an outbox.
-    id_column: str = "id"
-    type_column: str = "type"
-    correlation_column: str = "correlation_id"
-    order_column: str = ""
-    delete_types: list[str] = []
-    # Of a history table.
-    valid_from_column: str = "valid_from"
-    valid_to_column: str = "valid_to"
-    current_column: str = "current"
-    version_column: str = "version"
+    mode: Annotated[
+        Literal["table", "outbox", "history"],
+        about('`"outbox"` for an inbound flow, or `"history"` for an outbound one.'),
+    ] = "table"
+    id_column: Annotated[str, about("Outbox: the event id, for deduplication.")] = "id"
+    type_column: Annotated[str, about("Outbox: the event type. The column is optional.")] = "type"
+    correlation_column: Annotated[str, about("Outbox: the correlation id. The column is optional.")] = "correlation_id"
+    order_column: Annotated[
+        str, about("Outbox: the order in which a backfill replays the rows.", default="the primary key")
+    ] = ""
+    delete_types: Annotated[list[str], about("Outbox: the event types that delete the record.")] = []
+    valid_from_column: Annotated[str, about("History: the start of a row's period. The hub maintains it.")] = (
+        "valid_from"
+    )
+    valid_to_column: Annotated[str, about("History: the end of a row's period. The hub maintains it.")] = "valid_to"
+    current_column: Annotated[str, about("History: true in a record's current row. The hub maintains it.")] = "current"
+    version_column: Annotated[str, about("History: the record's version. The hub maintains it.")] = "version"
 
     @property
     def history_columns(self) -> dict[str, str]:

@@ -15,6 +15,7 @@ from msgspec import Meta
 from crdtsync.config import is_loopback
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import cloudevents, messages
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.rabbitmq.session import Refused, Session
 from crdtsync.hub.spec import Flow, Table
 from crdtsync.hub.units import Seconds
@@ -26,15 +27,29 @@ PRECONDITION_FAILED = 406
 
 class RabbitMQ(Connector):
     class Settings(Table, kw_only=True):
-        url: str
-        username: str = ""
-        password: str = ""
-        ca_file: str = ""
-        cert_file: str = ""
-        key_file: str = ""
-        insecure: bool = False
-        prefetch: Annotated[int, Meta(ge=1, le=65_535)] = 1000
-        timeout: Seconds = Seconds(30)
+        url: Annotated[
+            str,
+            about(
+                "`amqps://user:password@host/vhost`, or `amqp://` on loopback. `?heartbeat=30` overrides the "
+                "broker's interval."
+            ),
+        ]
+        username: Annotated[
+            str, about("The user's name. It needs no percent-encoding.", default="the URL's, else `guest`")
+        ] = ""
+        password: Annotated[
+            str, about("The user's password. It needs no percent-encoding.", default="the URL's, else `guest`")
+        ] = ""
+        ca_file: Annotated[
+            str, about("For `amqps://`. The host name is always verified.", default="the system's authorities")
+        ] = ""
+        cert_file: Annotated[str, about("A client certificate.")] = ""
+        key_file: Annotated[str, about("The private key of `cert_file`.")] = ""
+        insecure: Annotated[bool, about("Allows `amqp://` beyond loopback.")] = False
+        prefetch: Annotated[int, Meta(ge=1, le=65_535), about("The most unacknowledged messages for each queue.")] = (
+            1000
+        )
+        timeout: Annotated[Seconds, about("The limit for each reply and confirm.")] = Seconds(30)
 
         def __post_init__(self) -> None:
             parts = urlsplit(self.url)
@@ -50,8 +65,11 @@ class RabbitMQ(Connector):
                 raise ValueError(f"`url` is not valid: {error}") from None
 
     class Options(Table, kw_only=True):
-        format: messages.Format = "json"
-        exchange: str = ""
+        format: Annotated[
+            messages.Format,
+            about('Outbound: `"json"` or `"cloudevents"`. Both are described in [Messages](../messages.md).'),
+        ] = "json"
+        exchange: Annotated[str, about("Outbound: the exchange to publish to.", default="the default exchange")] = ""
 
     _session: Session | None = None
     _published = 0  # the delivery tag of the last message published in this session

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 from urllib.parse import urlsplit
 
 from crdtsync.config import is_loopback
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.messages import Format
 from crdtsync.hub.spec import Count, Table
 from crdtsync.hub.units import Seconds
 
 
 class RedisSettings(Table, kw_only=True):
-    url: str
-    password: str = ""
-    ca_file: str = ""
-    insecure: bool = False
-    timeout: Seconds = Seconds(10)
-    group: str = ""  # empty: crdtsync-<system>
-    claim_after: Seconds = Seconds(60)
+    url: Annotated[str, about("`rediss://user:password@host:6379/0`, `redis://` on loopback, or `unix:///path`.")]
+    password: Annotated[str, about("Used if the URL has none. It needs no percent-encoding.")] = ""
+    ca_file: Annotated[
+        str, about("For `rediss://`. The host name is always verified.", default="the system's authorities")
+    ] = ""
+    insecure: Annotated[bool, about("Allows `redis://` beyond loopback.")] = False
+    timeout: Annotated[Seconds, about("The limit for connecting and for each reply; at least a second.")] = Seconds(10)
+    group: Annotated[str, about("The consumer group of inbound flows.", default="`crdtsync-<system>`")] = ""
+    claim_after: Annotated[
+        Seconds, about("The idle time after which the hub takes over other consumers' pending entries.")
+    ] = Seconds(60)
 
     def __post_init__(self) -> None:
         parts = urlsplit(self.url)
@@ -33,10 +38,16 @@ class RedisSettings(Table, kw_only=True):
 
 
 class RedisOptions(Table, kw_only=True):
-    mode: Literal["invalidate", "write-through", "stream"] = "invalidate"
-    store_as: Literal["json", "hash"] = "json"
-    ttl: Seconds = Seconds(0)
-    format: Format = "json"
-    body_field: str = "body"
-    max_length: Count = 100_000
-    start: Literal["earliest", "latest"] = "earliest"
+    mode: Annotated[
+        Literal["invalidate", "write-through", "stream"],
+        about('`"invalidate"`, `"write-through"` or `"stream"`.', default='`"invalidate"`; inbound `"stream"`'),
+    ] = "invalidate"
+    store_as: Annotated[Literal["json", "hash"], about('Write-through: a JSON string, or a `"hash"`.')] = "json"
+    ttl: Annotated[Seconds, about("Write-through: each write sets this expiry.", default="none")] = Seconds(0)
+    format: Annotated[Format, about('Outbound stream: `"json"` or `"cloudevents"`.')] = "json"
+    body_field: Annotated[str, about("Stream: the field that holds the message.")] = "body"
+    max_length: Annotated[Count, about("Outbound stream: Redis trims it to about this many entries.")] = 100_000
+    start: Annotated[
+        Literal["earliest", "latest"],
+        about('Inbound stream: `"latest"` skips the entries from before the first start.'),
+    ] = "earliest"

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import Literal
+from typing import Annotated, Literal
 
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
@@ -14,19 +15,42 @@ API_VERSION_MIN = "2026-01"  # the first with changeFromQuantity and @idempotent
 
 
 class Settings(Table, kw_only=True):
-    shop: str = ""
-    url: str = ""
-    access_token: str = ""
-    client_id: str = ""
-    client_secret: str = ""
-    webhook_secret: str | list[str] = ""
-    location: int | str = ""
-    api_version: str = API_VERSION
-    overlap: Seconds = Seconds(60)
-    without_sku: Literal["quarantine", "skip"] = "quarantine"
-    timeout: Seconds = Seconds(30)
-    ca_file: str = ""
-    insecure: bool = False
+    shop: Annotated[str, about("The shop's `myshopify.com` name. Webhooks from other shops are refused with 403.")] = ""
+    url: Annotated[str, about("The API's address, for a proxy or the stand-in.", default="`https://` + `shop`")] = ""
+    access_token: Annotated[
+        str, about("A permanent token, instead of `client_id`. Shopify's admin has issued none since January 2026.")
+    ] = ""
+    client_id: Annotated[
+        str, about("The id of an app of your own organisation. Its 24-hour token is renewed automatically.")
+    ] = ""
+    client_secret: Annotated[str, about("The secret of that app.")] = ""
+    webhook_secret: Annotated[
+        str | list[str],
+        about(
+            "One secret, or a list during a rotation. Webhooks created on the admin's Notifications page "
+            "have their own, shown there.",
+            default="`client_secret`",
+        ),
+    ] = ""
+    location: Annotated[
+        int | str,
+        about(
+            "The id of the location whose stock is read and written. Without it, `stock` is the sum of all "
+            "locations, and can be written only if the shop has one."
+        ),
+    ] = ""
+    api_version: Annotated[str, about("2026-01 or later. The hub warns when Shopify answers with another version.")] = (
+        API_VERSION
+    )
+    overlap: Annotated[
+        Seconds, about("How far each poll reaches back before the previous one, because Shopify's search lags.")
+    ] = Seconds(60)
+    without_sku: Annotated[
+        Literal["quarantine", "skip"], about('A variant without a SKU becomes a dead letter. `"skip"` ignores it.')
+    ] = "quarantine"
+    timeout: Annotated[Seconds, about("The limit for each request.")] = Seconds(30)
+    ca_file: Annotated[str, about("The certificates of a private authority.")] = ""
+    insecure: Annotated[bool, about("Allows plain HTTP beyond loopback.")] = False
 
     def __post_init__(self) -> None:
         if self.shop:
@@ -65,4 +89,10 @@ class Settings(Table, kw_only=True):
 
 
 class Options(Table, kw_only=True):
-    bulk: bool | None = None  # None: for large shops
+    bulk: Annotated[
+        bool | None,
+        about(
+            "Scan products with a bulk operation. If that fails, the scan reads page by page.",
+            default="from 10,000 variants",
+        ),
+    ] = None

@@ -2,23 +2,44 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
 
 
 class Settings(Table, kw_only=True):
-    url: str = ""
-    key: str = ""
-    key_secret: str = ""
-    webhook_secret: str = ""
-    query_auth: bool = False
-    overlap: Seconds = Seconds(30)
-    sweep_interval: Seconds = Seconds(900)
-    reactivate_webhooks: bool = True
-    timeout: Seconds = Seconds(60)
-    ca_file: str = ""
-    insecure: bool = False
+    url: Annotated[str, about("The site's address, without `/wp-json`.")] = ""
+    key: Annotated[
+        str,
+        about(
+            "The consumer key. With its secret, it is sent by Basic authentication over HTTPS, and signs "
+            "requests with OAuth 1.0a over HTTP."
+        ),
+    ] = ""
+    key_secret: Annotated[str, about("The consumer secret.")] = ""
+    webhook_secret: Annotated[str, about("The secret of the webhooks.")] = ""
+    query_auth: Annotated[
+        bool,
+        about(
+            "Send the key in the query, for web servers that drop the Authorization header. It then appears "
+            "in their access logs."
+        ),
+    ] = False
+    overlap: Annotated[
+        Seconds, about("How far a poll reaches back before the previous one, for changes that were saved slowly.")
+    ] = Seconds(30)
+    sweep_interval: Annotated[
+        Seconds, about("How often a poll also reads all customers, and the variations of products that did not change.")
+    ] = Seconds(900)
+    reactivate_webhooks: Annotated[
+        bool, about("Activate this system's webhooks when the shop has disabled them. Paused ones stay paused.")
+    ] = True
+    timeout: Annotated[Seconds, about("The limit for each request.")] = Seconds(60)
+    ca_file: Annotated[str, about("The certificates of a private authority.")] = ""
+    insecure: Annotated[bool, about("Allows plain HTTP beyond loopback.")] = False
 
     def __post_init__(self) -> None:
         if self.url:
@@ -34,5 +55,11 @@ class Settings(Table, kw_only=True):
 
 
 class Options(Table, kw_only=True):
-    manage_stock: bool = False
-    history: Seconds = Seconds(86_400)
+    manage_stock: Annotated[
+        bool,
+        about(
+            "Turn on stock management for a product when its stock is written. Products that the hub "
+            "creates with a level always have it."
+        ),
+    ] = False
+    history: Annotated[Seconds, about("With `movements`: how far back a backfill reads orders.")] = Seconds(86_400)
