@@ -1,11 +1,11 @@
-"""Builds the compiled kernels, crdtsync._native, from native/_native.pyx. Everything else is in pyproject.toml.
+"""Builds the store's compiled kernels and the hub's compiled routines from native/. The rest is in pyproject.toml.
 
 Environment variables:
 
 - CRDTSYNC_PURE=1 builds without a compiler; crdtsync.kernels.pure is used instead.
 - CRDTSYNC_DEBUG=1 compiles with C asserts, source line numbers and no optimisation.
 - CRDTSYNC_SANITIZE=1 compiles with AddressSanitizer and UBSan, for `make test-sanitized`.
-- CRDTSYNC_ANNOTATE=1 writes Cython's annotated source to native/_native.html.
+- CRDTSYNC_ANNOTATE=1 writes Cython's annotated source to native/*.html.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import os
 
 from setuptools import Extension, setup
 
+SOURCES = {"crdtsync._native": "native/_native.pyx", "crdtsync.hub._native": "native/_hub.pyx"}
 SANITIZERS = ["-fsanitize=address,undefined", "-fno-sanitize-recover=undefined", "-fno-omit-frame-pointer"]
 
 
@@ -23,7 +24,7 @@ def is_enabled(name: str) -> bool:
 
 
 def extensions() -> list[Extension]:
-    """Return the cythonized extension, or none for a pure build."""
+    """Return the cythonized extensions, or none for a pure build."""
     if is_enabled("CRDTSYNC_PURE"):
         return []
     from Cython.Build import cythonize
@@ -33,14 +34,13 @@ def extensions() -> list[Extension]:
     flags = ["-O0", "-g", "-UNDEBUG"] if debug else ["-O3", "-g0", "-fno-strict-aliasing"]
     if sanitize:
         flags = ["-O1", "-g", "-UNDEBUG", "-fno-strict-aliasing", *SANITIZERS]
-    native = Extension(
-        "crdtsync._native",
-        ["native/_native.pyx"],
-        extra_compile_args=flags,
-        extra_link_args=SANITIZERS if sanitize else [],
-    )
+    link_flags = SANITIZERS if sanitize else []
+    declared = [
+        Extension(name, [source], extra_compile_args=flags, extra_link_args=link_flags)
+        for name, source in SOURCES.items()
+    ]
     modules: list[Extension] = cythonize(
-        [native],
+        declared,
         include_path=["native"],
         annotate=is_enabled("CRDTSYNC_ANNOTATE"),
         emit_linenums=debug,

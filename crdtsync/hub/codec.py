@@ -1,4 +1,8 @@
-"""The encoding of the hub's own rows: MessagePack, with extension types for the values that it lacks."""
+"""The encoding of the hub's own rows: MessagePack, with extension types for the values that it lacks.
+
+Digests of packed values are stored, so the bytes of a value never change.  `pack` and `ext_hook` are compiled if the
+hub's extension is built, and are otherwise the `reference_` functions.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +15,8 @@ from uuid import UUID
 
 import msgpack
 import msgspec
+
+from crdtsync.hub import compiled
 
 T = TypeVar("T")
 
@@ -41,11 +47,14 @@ def _extend(value: Any) -> Any:
     return tuple.__new__(msgpack.ExtType, (code, EXTENSIONS[code][1](value).encode()))  # its constructor is slow
 
 
-def _restore(code: int, payload: bytes | memoryview) -> Any:
+def reference_ext_hook(code: int, payload: bytes | memoryview) -> Any:
+    """The value of an extension type."""
+    if not 0 <= code < len(EXTENSIONS):
+        raise ValueError(f"The row has a value of the unknown extension type {code}")
     return EXTENSIONS[code][2](str(payload, "ascii"))
 
 
-def pack(value: Any) -> bytes:
+def reference_pack(value: Any) -> bytes:
     """Tuples and structs come back as lists.  Raises TypeError or ValueError for what cannot be stored."""
     try:
         packer = _local.packer
@@ -55,10 +64,23 @@ def pack(value: Any) -> bytes:
     return packed
 
 
+pack: Callable[[Any], bytes] = reference_pack
+ext_hook: Callable[[int, bytes | memoryview], Any] = reference_ext_hook
+if compiled.AVAILABLE:
+    _codec = compiled.native.Codec(EXTENSIONS, reference_pack)
+    pack, ext_hook = _codec.pack, _codec.ext_hook
+
+_decode = msgspec.msgpack.Decoder(ext_hook=ext_hook).decode
+
+
 def unpack(packed: bytes) -> Any:
-    return msgpack.unpackb(packed, ext_hook=_restore, strict_map_key=False)
+    """Raises ValueError for bytes that are not MessagePack."""
+    try:
+        return _decode(packed)
+    except RecursionError:  # msgspec is quicker, but it cannot follow the deepest nesting that `pack` allows
+        return msgpack.unpackb(packed, ext_hook=ext_hook, strict_map_key=False)
 
 
 def decoder(kind: type[T]) -> Callable[[bytes], T]:
     """Return a function that unpacks rows of a type, such as a struct with `array_like=True`."""
-    return msgspec.msgpack.Decoder(kind, ext_hook=_restore).decode
+    return msgspec.msgpack.Decoder(kind, ext_hook=ext_hook).decode

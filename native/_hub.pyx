@@ -1,0 +1,42 @@
+# cython: language_level=3, wraparound=False, cdivision=True, auto_pickle=False
+"""The hub's compiled routines. Each docstring names the Python code that is its reference."""
+
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from cpython.datetime cimport (
+    datetime_day, datetime_hour, datetime_microsecond, datetime_minute, datetime_month, datetime_second, datetime_year,
+    import_datetime,
+)
+from cpython.float cimport PyFloat_AS_DOUBLE
+from cpython.long cimport PyLong_AsLongLongAndOverflow
+from cpython.object cimport PyObject, PyObject_GenericSetAttr, PyObject_TypeCheck, PyTypeObject
+from cpython.unicode cimport PyUnicode_DecodeASCII, PyUnicode_DecodeUTF8
+from libc.stdint cimport int64_t, uint32_t, uint64_t
+from libc.string cimport memcpy
+
+from buffer cimport Buffer, close_buffer, open_buffer, put_byte, put_bytes, reserve, taken
+
+cdef extern from "Python.h":
+    const char* PyUnicode_AsUTF8AndSize(object text, Py_ssize_t* size) except NULL
+
+cdef extern from "datetime.h":
+    PyObject* PyDateTime_DATE_GET_TZINFO(object moment)
+
+import datetime as _datetime
+import decimal as _decimal
+import uuid as _uuid
+
+import msgspec as _msgspec
+
+import_datetime()
+
+cdef object Datetime = _datetime.datetime
+cdef object Decimal = _decimal.Decimal
+cdef object Struct = _msgspec.Struct
+cdef object UTC = _datetime.UTC
+cdef object UUID = _uuid.UUID
+cdef object UNKNOWN_SAFETY = _uuid.SafeUUID.unknown
+cdef object astuple = _msgspec.structs.astuple
+
+include "hub_codec.pxi"
+include "hub_postgres.pxi"

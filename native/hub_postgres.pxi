@@ -1,0 +1,148 @@
+# Rows in PostgreSQL's text format. The references are in crdtsync.hub.connectors.postgres: `values` and `pgoutput`.
+
+cdef enum:
+    DIGITS_MAX = 18  # any number of this length fits in 63 bits
+    UUID_LENGTH = 36
+    TUPLE_START = 6  # in a change: after the message's type, the table's OID and the tuple's type
+
+
+def parse_numeric(str text not None):
+    """`values.parse_numeric`."""
+    if not text or text[len(text) - 1] > "9":
+        return text
+    return Decimal(text)
+
+
+def parse_uuid(str text not None):
+    """`UUID(text)`, without running its constructor for the form that PostgreSQL prints."""
+    cdef uint64_t high = 0, low = 0
+    cdef int digits = 0
+    cdef Py_UCS4 character
+    if len(text) != UUID_LENGTH:
+        return UUID(text)
+    for character in text:
+        if character == "-":
+            continue
+        high = high << 4 | low >> 60
+        if "0" <= character <= "9":
+            low = low << 4 | (<uint64_t>character - 48)
+        elif "a" <= character <= "f":
+            low = low << 4 | (<uint64_t>character - 87)
+        else:
+            return UUID(text)
+        digits += 1
+    if digits != 32:
+        return UUID(text)
+    value = UUID.__new__(UUID)
+    PyObject_GenericSetAttr(value, "int", <object>high << 64 | <object>low)
+    PyObject_GenericSetAttr(value, "is_safe", UNKNOWN_SAFETY)
+    return value
+
+
+cdef inline object parse_text(object parser, object text):
+    if parser is None:
+        return text
+    try:
+        return parser(text)
+    except ValueError:
+        return text
+
+
+cdef inline object parse_bytes(object parser, const unsigned char* data, Py_ssize_t size):
+    cdef int64_t number = 0
+    cdef Py_ssize_t index
+    if parser is int and 0 < size <= DIGITS_MAX:
+        for index in range(size):
+            if not 48 <= data[index] <= 57:
+                break
+            number = number * 10 + (data[index] - 48)
+        else:
+            return number
+    return parse_text(parser, PyUnicode_DecodeUTF8(<const char*>data, size, NULL))
+
+
+def parse_row(list columns not None, texts):
+    """`values.parse_row`."""
+    cdef dict data = {}
+    cdef Py_ssize_t index
+    if len(texts) != len(columns):
+        raise ValueError(f"A row has {len(texts)} values for {len(columns)} columns")
+    for index in range(len(columns)):
+        name, parser = columns[index]
+        text = texts[index]
+        data[name] = None if text is None else parse_text(parser, text)
+    return data
+
+
+cdef inline uint32_t uint32_at(const unsigned char* data) noexcept:
+    return <uint32_t>data[0] << 24 | <uint32_t>data[1] << 16 | <uint32_t>data[2] << 8 | data[3]
+
+
+cdef int cut_off() except -1:
+    raise ValueError("A row in the replication stream is cut off")
+
+
+cdef Py_ssize_t take_tuple(bytes message, Py_ssize_t at, list columns, dict data) except -1:
+    """Add the row at an offset to `data`, and return where it ends."""
+    cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
+    cdef Py_ssize_t end = PyBytes_GET_SIZE(message)
+    cdef uint32_t size
+    cdef unsigned char kind
+    if not 0 <= at <= end - 2:
+        cut_off()
+    at += 2
+    for name, parser in columns:
+        if at >= end:
+            cut_off()
+        kind = content[at]
+        at += 1
+        if kind == c"t":
+            if end - at < 4:
+                cut_off()
+            size = uint32_at(content + at)
+            at += 4
+            if size > <uint64_t>(end - at):
+                cut_off()
+            data[name] = parse_bytes(parser, content + at, size)
+            at += size
+        elif kind == c"n":
+            data[name] = None
+    return at
+
+
+def read_tuple(bytes message not None, Py_ssize_t at, list columns not None):
+    """`pgoutput.read_tuple`."""
+    cdef dict data = {}
+    at = take_tuple(message, at, columns, data)
+    return data, at
+
+
+def simple_change(bytes message not None, dict layouts not None, transaction, event_type):
+    """The event that `pgoutput.Decoder` makes of an insert, or of an update without an old row, in a plain table.
+
+    Returns None, and changes nothing, for any other message.
+    """
+    cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
+    cdef dict data
+    if PyBytes_GET_SIZE(message) < TUPLE_START or content[0] not in b"IU" or content[TUPLE_START - 1] != c"N":
+        return None
+    oid = <object>uint32_at(content + 1)
+    layout = layouts.get(oid)
+    if layout is None:
+        return None
+    source = layout.source
+    if not source.plain:
+        return None
+    data = {}
+    take_tuple(message, TUPLE_START, layout.columns, data)
+    version = transaction.version
+    current = version >= transaction.version_max
+    if not current:
+        version += 1
+        transaction.version = version
+    mark = transaction.mark
+    own = mark is not None and mark.table == oid and mark.covers(layout, data)
+    event = event_type(source.resource, data, False, "", transaction.time, version, current, own)
+    event.type = "insert" if content[0] == c"I" else "update"
+    event.transaction = transaction.id
+    return event
