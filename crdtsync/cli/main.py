@@ -115,7 +115,11 @@ def print_version(ctx: click.Context, option: click.Parameter, wanted: bool) -> 
 )
 @click.option("--version", is_flag=True, expose_value=False, callback=print_version, help=COMMANDS["version"])
 def crdtsync() -> None:
-    """A replicated CRDT store. Nodes accept writes independently and converge without a leader, broker or lock."""
+    """A replicated CRDT store, and a hub that keeps databases, shops and caches in step through it.
+
+    Nodes accept writes independently and converge without a leader, broker or lock. Run one with `crdtsync start DIR`.
+    To connect other systems, begin with `crdtsync hub init`.
+    """
 
 
 def _fill_closed_streams() -> None:
