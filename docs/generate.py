@@ -46,10 +46,25 @@ their own pages.
 document) or `ndjson` (one line per row). Values are in their [JSON form](data-format.md), and control characters are
 escaped. Colours are off with `NO_COLOR` or without a terminal. Keys, values and output are UTF-8 in every locale. Put
 `--` before a key or value that starts with `-`, as in `crdtsync set KEY -- -5`.
+
+**Durations.** Wherever SECONDS is asked for, a number may have a [unit](settings.md#files-variables-and-flags), as in
+`--timeout 2min`.
 """
 
-SETTINGS_INTRO = f"""\
+SETTINGS_INTRO = """\
 # Settings
+
+Most nodes need only these settings. The others are for special uses and tuning, and have working defaults. The hub has
+[its own file](../guide/hub.md#the-file), which `crdtsync start --hub FILE` runs.
+"""
+COMMON_SETTINGS = (
+    "directory", "name", "listen", "advertise", "join", "serve", "http", "tls_ca", "tls_cert", "tls_key",
+    "durability", "log_level",
+)  # fmt: skip
+NODE_COLUMNS = ("setting", "default", "meaning", "flag and variable")
+
+SETTINGS_SOURCES = f"""\
+## Files, variables and flags
 
 `crdtsync start` reads each setting from a TOML file (`--config`), an environment variable or a flag. Flags override
 variables, which override the file. `crdtsync config show` prints the result, and `crdtsync config validate` checks a
@@ -65,6 +80,9 @@ flush_interval = "5ms"                         # durations are seconds, or text 
 key_bytes_max = 200
 ```
 
+A duration's unit is `us`, `ms`, `s`, `m` or `min` (both minutes), `h` or `d`. Settings, variables, the flags of every
+command and the hub file all take the same forms.
+
 In Python, settings are keyword arguments, with sizes in bytes and durations in seconds:
 
 | function | takes |
@@ -72,8 +90,6 @@ In Python, settings are keyword arguments, with sizes in bytes and durations in 
 | `crdtsync.open` | The [node's settings](#node) except "Process" and `server.*`. `cluster` is a dict or a `ClusterSettings`. `listen` defaults to no network instead of {LISTEN}. |
 | `crdtsync.serve` | `serve`, `admin`, `insecure`, and the `server.*` settings without their prefix. |
 | `crdtsync.connect` | The [client's settings](#client). |
-
-The hub is configured by [its own file](../guide/hub.md#the-file).
 """  # noqa: E501
 
 ERRORS_INTRO = """\
@@ -158,10 +174,12 @@ def paragraphs(text: str) -> Iterator[str]:
 
 def settings_page() -> Iterator[str]:
     yield SETTINGS_INTRO
+    yield from table(NODE_COLUMNS, (node_setting_row(settings()[name]) for name in COMMON_SETTINGS))
+    yield SETTINGS_SOURCES
     yield "## Node\n"
     for section, group in itertools.groupby(settings().values(), key=lambda setting: setting.section):
         yield f"### {section if section.startswith('gRPC') else section[:1].upper() + section[1:]}\n"
-        yield from table(("setting", "default", "meaning", "flag and variable"), map(node_setting_row, group))
+        yield from table(NODE_COLUMNS, map(node_setting_row, group))
     yield "## Client\n"
     meanings = comments(ConnectConfig)
     client = (

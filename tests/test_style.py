@@ -15,7 +15,7 @@ PACKAGE = ROOT / "crdtsync"
 GENERATED = PACKAGE / "transport" / "pb"
 
 # Who may import whom, as ARCHITECTURE.md draws it.  A name stands for itself and all below it.
-LEAVES = {"errors", "bounds", "config", "keywords", "portable", "threads", "version"}
+LEAVES = {"errors", "bounds", "config", "durations", "keywords", "portable", "threads", "version"}
 KERNELS = LEAVES | {"kernels"}
 CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
@@ -24,6 +24,7 @@ PUBLIC = DATATYPES | {"__init__", "access", "handles", "node", "service", "clien
 ARROWS = {
     "errors": set(),
     "bounds": set(),
+    "durations": set(),
     "portable": set(),
     "threads": set(),
     "asgi": {"errors", "config"},

@@ -15,6 +15,7 @@ import click
 
 from crdtsync.cli.output import FORMS, Printer, say
 from crdtsync.daemon.escape import safe
+from crdtsync.durations import parse_duration
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -27,7 +28,22 @@ Decorator = Callable[[Function], Function]
 DEFAULT_NODE = "127.0.0.1:7410"  # the default client address of `crdtsync start`
 CONNECT_TIMEOUT = 5.0  # seconds allowed for connecting to a node and identifying it
 ADMIN_SOCKET = "admin.sock"  # in the data directory of a running node
-SECONDS = click.FloatRange(min=0)
+
+
+class Duration(click.FloatRange):
+    """A range of seconds that also takes a unit, as in "10min"."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            seconds = parse_duration(value) if isinstance(value, str) else value
+        except ValueError as error:
+            self.fail(f"{value!r}. {error}.", param, ctx)
+        return super().convert(seconds, param, ctx)
+
+
+SECONDS = Duration(min=0)
 
 
 class TypeName(click.Choice):  # type: ignore[type-arg]  # older releases of click are not generic here
@@ -132,7 +148,7 @@ _CONNECTION: tuple[Decorator, ...] = (
     ),
     click.option(
         "--timeout",
-        type=click.FloatRange(min=0, min_open=True),
+        type=Duration(min=0, min_open=True),
         default=15.0,
         envvar="CRDTSYNC_TIMEOUT",
         metavar="SECONDS",
@@ -282,7 +298,7 @@ operator_options = remote_options
 def wait_option(default: float) -> Decorator:
     """Return the `--wait` option, which limits how long the operation may take on the node."""
     return click.option(
-        "--wait", type=click.FloatRange(min=0, min_open=True), default=default, metavar="SECONDS",
+        "--wait", type=Duration(min=0, min_open=True), default=default, metavar="SECONDS",
         help=f"Maximum time to wait for completion.  [default: {default:g}]",
     )  # fmt: skip
 

@@ -94,6 +94,8 @@ def test_flags_override_variables_which_override_the_file(tmp_path: Path) -> Non
         ("segment_bytes", "20MB", 20_000_000),
         ("flush_interval", "5ms", 0.005),
         ("joining_expiry", "10min", 600.0),
+        ("joining_expiry", "5m", 300.0),
+        ("cluster.evict_after", "7d", 604_800),
         ("close_timeout", "2", 2.0),
         ("insecure", "yes", True),
         ("journal_mapped", "none", None),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from crdtsync.cli.options import output_option
+from crdtsync.cli.options import Duration, output_option
 from crdtsync.cli.output import Printer, say, table
 from crdtsync.errors import ConfigError
 
@@ -58,7 +58,7 @@ def list_workloads(output: str) -> int:
 @click.argument("workloads", nargs=-1, metavar="[WORKLOAD]...")
 @click.option("--size", type=SIZE, help="Workload size.  [default: suite; default for named workloads]")
 @click.option("--quick", is_flag=True, help="Same as --size quick: takes seconds, and gives only a rough result.")
-@click.option("--time", "seconds", type=click.FloatRange(min=0), metavar="S", help="Start no sample after S seconds.")
+@click.option("--time", "seconds", type=Duration(min=0), metavar="S", help="Start no sample after S seconds.")
 @click.option(
     "--repetitions", type=click.IntRange(min=1), metavar="N", help="Samples per system.  [default: set by the workload]"
 )

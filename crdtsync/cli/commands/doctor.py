@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
-from crdtsync.cli.options import FilePath, NodeName, Remote, address_of, output_option, read_token
+from crdtsync.cli.options import Duration, FilePath, NodeName, Remote, address_of, output_option, read_token
 from crdtsync.cli.output import Printer, colours
 from crdtsync.config import TLS_FILES, Config
 from crdtsync.daemon.escape import safe
@@ -28,7 +28,7 @@ COLOURS = {OK: "green", WARNING: "yellow", ERROR: "red"}
 @click.option("--node", "-n", multiple=True, type=NodeName(), envvar="CRDTSYNC_NODE", metavar="ADDRESS",
               help="Running node to check: host:port, unix:PATH or its directory. Repeat it to compare nodes."
               "  [env: CRDTSYNC_NODE]")  # fmt: skip
-@click.option("--timeout", type=click.FloatRange(min=0, min_open=True), default=15.0, envvar="CRDTSYNC_TIMEOUT",
+@click.option("--timeout", type=Duration(min=0, min_open=True), default=15.0, envvar="CRDTSYNC_TIMEOUT",
               metavar="SECONDS", help="Timeout for each request.  [env: CRDTSYNC_TIMEOUT; default: 15]")  # fmt: skip
 @click.option("--token-file", type=FilePath(exists=True), envvar="CRDTSYNC_TOKEN_FILE", metavar="FILE",
               help="File with an access token.  [env: CRDTSYNC_TOKEN_FILE, or CRDTSYNC_TOKEN]")  # fmt: skip

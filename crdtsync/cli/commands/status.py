@@ -8,11 +8,11 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.options import Remote, operator_options
+from crdtsync.cli.options import Duration, Remote, operator_options
 
 
 @click.command("status")
-@click.option("--watch", type=click.FloatRange(min=0.1), metavar="SECONDS", help="Refresh at this interval until ^C.")
+@click.option("--watch", type=Duration(min=0.1), metavar="SECONDS", help="Refresh at this interval until ^C.")
 @operator_options
 def command(remote: Remote, watch: float | None) -> None:
     """Show a node's peers, replication lag, storage and warnings.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
-from crdtsync.cli.options import output_option
+from crdtsync.cli.options import Duration, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import StoreInUse, WaitTimeout
@@ -28,7 +28,7 @@ NAMES_SHOWN = 3
 @click.argument("directory", required=False, metavar="[DIR]")
 @config_option
 @click.option(
-    "--timeout", type=click.FloatRange(0, 1e9, min_open=True), metavar="SECONDS",
+    "--timeout", type=Duration(0, 1e9, min_open=True), metavar="SECONDS",
     help="Time limit of the exchange. A new node's first copy continues while it makes progress.  "
     "[default: none, but give up after --join-timeout without progress]",
 )  # fmt: skip

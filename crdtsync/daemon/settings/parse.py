@@ -9,11 +9,11 @@ from typing import Any
 import msgspec
 
 from crdtsync.daemon.settings.table import Setting
+from crdtsync.durations import EXPECTED, parse_duration
 from crdtsync.errors import ConfigError
 
 SIZES = {"B": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30, "TIB": 2**40, "KB": 10**3, "MB": 10**6, "GB": 10**9}
 SIZES["TB"] = 10**12
-SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
 BOOLEANS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
 TABLES = {
     "bucket_priorities": ' such as {orders = 10, "logs*" = -1}',
@@ -38,7 +38,7 @@ def from_text(setting: Setting, text: str) -> Any:
 def checked(setting: Setting, value: Any) -> Any:
     """Convert a value from a TOML file to the setting's type. Raises ConfigError."""
     if isinstance(value, str) and setting.unit:
-        value = with_unit(setting, value)
+        value = _seconds(setting, value) if setting.unit == "seconds" else _bytes(value)
     if isinstance(value, str) and setting.type == tuple[str, ...]:
         value = [value]
     try:
@@ -48,16 +48,23 @@ def checked(setting: Setting, value: Any) -> Any:
         raise _invalid(setting, value) from None
 
 
-def with_unit(setting: Setting, text: str) -> Any:
-    """Convert "64MiB" to bytes or "2s" to seconds. Other text is returned unchanged, for `checked` to reject."""
+def _seconds(setting: Setting, text: str) -> float:
+    """Convert "2s" to seconds, as an int if the setting counts whole seconds. Raises ConfigError."""
+    try:
+        seconds = parse_duration(text)
+    except ValueError:
+        raise _invalid(setting, text) from None
+    return int(seconds) if setting.type is int and seconds.is_integer() else seconds
+
+
+def _bytes(text: str) -> Any:
+    """Convert "64MiB" to bytes. Other text is returned unchanged, for `checked` to reject."""
     match = AMOUNT.match(text)
     if match is None:
         return text
     number, unit = match.groups()
     try:
-        if setting.unit == "seconds" and unit.lower() in SECONDS:
-            return float(number) * SECONDS[unit.lower()]
-        if setting.unit == "bytes" and unit.upper() in SIZES:
+        if unit.upper() in SIZES:
             size = float(number) * SIZES[unit.upper()] if "." in number else int(number) * SIZES[unit.upper()]
             if size == int(size):
                 return int(size)
@@ -84,15 +91,18 @@ def _boolean(setting: Setting, text: str) -> bool | None:
 
 
 def _number(setting: Setting, text: str) -> Any:
+    """Parse a plain number. Other text is returned for `checked`, which knows the units."""
     try:
         return setting.type(text)
     except ValueError:
-        return with_unit(setting, text) if setting.unit else text
+        return text
 
 
 def _invalid(setting: Setting, value: Any) -> ConfigError:
-    example = {"bytes": ' such as 67108864 or "64MiB"', "seconds": ' such as 0.5 or "500ms"'}.get(setting.unit, "")
-    example = TABLES.get(setting.name, example)
+    if setting.unit == "seconds":
+        whole = " It must come to whole seconds." if setting.type is int else ""
+        return ConfigError(f"{setting.name} is {value!r}. {EXPECTED}.{whole}")
+    example = ' such as 67108864 or "64MiB"' if setting.unit == "bytes" else TABLES.get(setting.name, "")
     unit = f" of {setting.unit}" if setting.unit else ""
     article = "an" if setting.kind[0] in "aeio" else "a"
     return ConfigError(f"{setting.name} is {value!r}; it must be {article} {setting.kind}{unit}{example}.")

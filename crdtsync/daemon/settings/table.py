@@ -28,7 +28,7 @@ OTHER_VARIABLES = {
     "CRDTSYNC_BUCKET": "bucket, like `--bucket`",
     "CRDTSYNC_TOKEN": "bearer token for access control",
     "CRDTSYNC_TOKEN_FILE": "file with a bearer token, like `--token-file`",
-    "CRDTSYNC_TIMEOUT": "request timeout in seconds, like `--timeout`",
+    "CRDTSYNC_TIMEOUT": "request timeout, like `--timeout`",
     "CRDTSYNC_OUTPUT": "output format, like `--output`",
     "CRDTSYNC_KERNELS": "native or pure: use these kernels instead of the fastest available",
     "CRDTSYNC_PURE": "set to 1 during installation to build without the compiled kernels",
@@ -59,7 +59,7 @@ class Setting(NamedTuple):
         """Return "bytes", "seconds" or ""."""
         if self.type is int and "bytes" in self.name:
             return "bytes"
-        return "seconds" if self.type is float and re.match(r"(s|[Ss]econds)\b", self.meaning) else ""
+        return "seconds" if self.type in (int, float) and re.match(r"(s|[Ss]econds)\b", self.meaning) else ""
 
     @property
     def description(self) -> str:

@@ -16,9 +16,10 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.options import Decorator, Function, Instant, Integer, Remote, connection_options
+from crdtsync.cli.options import Decorator, Duration, Function, Instant, Integer, Remote, connection_options
 from crdtsync.cli.output import FORMS, Printer, as_json, cell, say, table
 from crdtsync.daemon.escape import safe
+from crdtsync.hub.units import Seconds
 
 Row = dict[str, Any]
 CELL_MAX = 160  # characters of a table's cell
@@ -31,8 +32,6 @@ class Since(Instant):
     """A time, or a duration before now, as seconds since 1970."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from crdtsync.hub.units import Seconds
-
         try:
             return time.time() - Seconds.parse(value)
         except ValueError:
@@ -68,7 +67,7 @@ def filter_option(name: str, text: str = "", choices: Sequence[str] = ()) -> Dec
 
 def patience_option(default: float) -> Decorator:
     return click.option(
-        "--wait", type=click.FloatRange(min=0), default=default, metavar="SECONDS",
+        "--wait", type=Duration(min=0), default=default, metavar="SECONDS",
         help=f"How long to wait for the outcome. The request stays queued after that.  [default: {default:g}]",
     )  # fmt: skip
 
