@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
+import crdtsync
 from crdtsync.cli.commands.bench import chosen
 from crdtsync.devtools.bench.adapters import adapter, postgres_server
 from crdtsync.devtools.bench.adapters.orders import Orders
-from crdtsync.devtools.bench.drivers import hub_webhooks
+from crdtsync.devtools.bench.drivers import hub_size, hub_webhooks
 from tests.devtools.bench.test_everyday import failed, sample
 
 
@@ -21,7 +22,7 @@ def require(system: str) -> None:
 
 
 def test_group_has_every_hub_target() -> None:
-    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {f"H{n}" for n in range(1, 7)}
+    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {f"H{n}" for n in range(1, 8)}
 
 
 def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -95,3 +96,21 @@ def test_backlog_has_not_arrived_while_an_earlier_row_is_missing(tmp_path: Path)
 
         orders.arrival(range(10), "new", wait_for)
     assert polled == [True, False]  # first the last row, then the missing one
+
+
+@pytest.mark.long
+def test_settled_store_is_measured_with_and_without_its_event_log(tmp_path: Path) -> None:
+    require("hub-settled")
+    found = sample("hub-size", "hub-settled", tmp_path)
+    assert found.checks and found.right, found.checks
+    assert found.figures["with_events"] > found.figures["size"] > 0
+
+
+def test_change_log_does_not_count_towards_the_size(tmp_path: Path) -> None:
+    for name, changes in (("with", 3000), ("without", 1)):
+        with crdtsync.open(tmp_path / name) as node:
+            node.map("record:1").update({"status": "new"})
+            node.set_many([f"{hub_size.CHANGE_LOG}{number}" for number in range(changes)], ["change"] * changes)
+    assert hub_size.compacted_bytes(tmp_path / "with") == hub_size.compacted_bytes(tmp_path / "without")
+    with crdtsync.open(tmp_path / "with") as node:
+        assert list(node.keys()) == ["record:1"]

@@ -54,7 +54,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
         goals.setdefault(row.target.id, []).append(table.goal(row) + " of the peer" * row.target.relative)
     ratios = {
         "C1": "≥ 5.1", "E1": "≥ 2", "E3": "≥ 1.5", "E4": "≥ 1", "E5": "≥ 0.5", "E6": "≥ 0.9", "E7": "≥ 2",
-        "H3": "≥ 0.5", "H5": "≥ 0.35", "H6": "≥ 0.2",
+        "H3": "≥ 0.5", "H5": "≥ 0.35", "H6": "≥ 0.2", "H7": "≤ 1.3",
         "S2": "≤ 2.5", "S4": "≥ 0.8", "S5": "≥ 1", "S6": "≥ 1.2", "S7": "≤ 2", "S8": "≥ 1", "S9": "≥ 3",
         "S10": "≥ 1",
     }  # fmt: skip
@@ -120,7 +120,7 @@ def test_suite_is_run_reported_and_published(
         (root / publish.PAGE).read_text()
     )
     readme = (root / publish.README).read_text()
-    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**11 of the 29 judged goals are not" in readme
+    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**11 of the 30 judged goals are not" in readme
 
 
 def test_smaller_run_is_marked_and_a_quick_one_is_not_judged() -> None:

@@ -28,7 +28,7 @@ MAY_BE_ZERO = {
     "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
     "reader_cpu",
 }  # fmt: skip
-SLOW = {"debezium", "hub-one-way"}  # systems that take long to start, and have `long` tests in test_hub.py
+SLOW = {"debezium", "hub-one-way", "hub-settled"}  # these systems have `long` tests in test_hub.py
 
 
 @pytest.mark.parametrize("found", ALL, ids=IDS)

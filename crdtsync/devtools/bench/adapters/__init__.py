@@ -54,6 +54,8 @@ ADAPTERS = {
     "hub-one-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubOneWay"),
     "hub-two-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWay"),
     "postgres-replication": ("crdtsync.devtools.bench.adapters.table_copies", "LogicalReplication"),
+    "hub-settled": ("crdtsync.devtools.bench.adapters.settled_stores", "SettledHub"),
+    "crdtsync-orders": ("crdtsync.devtools.bench.adapters.settled_stores", "DirectOrders"),
     "debezium": ("crdtsync.devtools.bench.adapters.debezium", "Debezium"),
     "hub-webhooks": ("crdtsync.devtools.bench.adapters.webhook_servers", "HubWebhooks"),
     "http-empty": ("crdtsync.devtools.bench.adapters.webhook_servers", "EmptyAnswers"),

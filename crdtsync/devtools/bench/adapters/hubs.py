@@ -93,8 +93,14 @@ class HubProcess:
         """Return the number of records in the store."""
         return sum(1 for _ in self.client.keys(f"{ENTITY}:"))
 
+    def stop(self) -> None:
+        """Stop the process gracefully, so that it closes its store."""
+        self.client.close()
+        self.process.terminate()
+        self.process.wait()
+
     def close(self) -> None:
-        """Kill the process with SIGKILL."""
+        """Kill the process with SIGKILL, unless it has been stopped."""
         self.process.kill()
         self.process.wait()
         self.client.close()

@@ -10,12 +10,10 @@ from pathlib import Path
 import crdtsync
 from crdtsync.devtools.bench.adapters import postgres_server
 from crdtsync.devtools.bench.adapters.base import Adapter
-from crdtsync.devtools.bench.adapters.hubs import WAIT_SECONDS, HubProcess, hub_missing
+from crdtsync.devtools.bench.adapters.hubs import ENTITY, WAIT_SECONDS, HubProcess, hub_missing
 from crdtsync.devtools.bench.adapters.orders import COLUMNS, TABLE, Orders
 from crdtsync.devtools.bench.adapters.postgres_server import Postgres
 from crdtsync.devtools.bench.adapters.servers import wait_until
-
-ENTITY = "order"
 
 
 class TableCopy(Adapter):

@@ -39,6 +39,7 @@ DRIVERS = {
     "counter_calls": "crdtsync.devtools.bench.drivers.counter_calls",
     "hub_changes": "crdtsync.devtools.bench.drivers.hub_changes",
     "hub_tables": "crdtsync.devtools.bench.drivers.hub_tables",
+    "hub_size": "crdtsync.devtools.bench.drivers.hub_size",
     "hub_latency": "crdtsync.devtools.bench.drivers.hub_latency",
     "hub_webhooks": "crdtsync.devtools.bench.drivers.hub_webhooks",
     "hub_backfill": "crdtsync.devtools.bench.drivers.hub_backfill",
