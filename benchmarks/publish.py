@@ -1,7 +1,8 @@
 """Publishes a run of the suite: `python -m benchmarks.publish [RESULTS]`.
 
-It replaces benchmarks/results with the suite's latest runs in RESULTS, and regenerates the table in
-docs/benchmarks.md, the overview plot and the figures in the README. Without RESULTS it only regenerates.
+The latest run of each workload in RESULTS replaces an older one in benchmarks/results; the other workloads keep theirs.
+Then it regenerates the table in docs/benchmarks.md, the overview plot and the figures in the README. Without RESULTS it
+only regenerates.
 """
 
 from __future__ import annotations
@@ -14,9 +15,9 @@ from pathlib import Path
 from crdtsync.devtools.bench import table
 from crdtsync.devtools.bench.overview import overview
 from crdtsync.devtools.bench.report import BEGIN, END, block, latest
-from crdtsync.devtools.bench.results import Run, save
-from crdtsync.devtools.bench.targets import complete
-from crdtsync.devtools.bench.workload import QUICK, suite
+from crdtsync.devtools.bench.results import Run, load, save
+from crdtsync.devtools.bench.targets import complete, outdated
+from crdtsync.devtools.bench.workload import QUICK, find, suite
 from crdtsync.errors import ConfigError
 
 ROOT = Path(__file__).parent.parent
@@ -54,18 +55,37 @@ def generated(root: Path) -> dict[str, str]:
     return files
 
 
-def adopt(source: Path, root: Path) -> None:
-    """Replace the published results. Raises ConfigError, and changes nothing, unless all of the suite ran correctly."""
+def publishable(run: Run) -> bool:
+    """Return whether a run is complete and correct, and did the work that its rows in the table stand for."""
+    current = find(run.workload.name)
+    marked = {name for target in current.targets for name in target.scale}  # the table says if these were smaller
+    changed = {name for name, value in current.at(run.size).items() if run.params.get(name) != value}
+    finished = run.right and not (run.failed or run.ended)
+    all_systems = set(current.compared) <= {*run.systems, *run.skipped}
+    return finished and all_systems and run.size != QUICK and changed <= marked and not outdated(run)
+
+
+def adopt(source: Path, root: Path) -> list[str]:
+    """Replace the published results of the workloads that have a newer run in `source`, and return their names.
+
+    Raises ConfigError, and changes nothing, if such a run cannot be published or a workload would have no result.
+    """
     members = {each.name for each in suite()}
+    published = {path: load(path) for path in (root / RESULTS).glob("*.json")}
+    started = {run.workload.name: run.started for run in published.values()}
     runs = [run for run in latest(source) if run.workload.name in members]
-    valid = {run.workload.name for run in runs if run.size != QUICK and run.right and not (run.failed or run.ended)}
-    if lacking := " ".join(sorted(members - valid)):
+    runs = [run for run in runs if run.started >= started.get(run.workload.name, "")]
+    replaced = {run.workload.name for run in runs}
+    invalid = {run.workload.name for run in runs if not publishable(run)}
+    if lacking := " ".join(sorted(invalid | (members - replaced - started.keys()))):
         hint = f"Run `crdtsync bench run --size suite --out {source} {lacking}`."
         raise ConfigError(f"{source} has no complete and correct run of: {lacking}.", hint=hint)
-    for path in (root / RESULTS).glob("*.json"):
-        path.unlink()
+    for path, run in published.items():
+        if run.workload.name in replaced or run.workload.name not in members:
+            path.unlink()
     for run in runs:
         save(run, root / RESULTS / f"{run.workload.name}-{run.size}.json")
+    return sorted(replaced)
 
 
 def unexplained(root: Path) -> tuple[set[str], set[str]]:
@@ -80,13 +100,15 @@ def unexplained(root: Path) -> tuple[set[str], set[str]]:
 def main(arguments: Sequence[str], root: Path = ROOT) -> None:
     """Publish, and print what is left to edit."""
     if arguments:
-        adopt(Path(arguments[0]), root)
+        print(f"Replaced the results of: {' '.join(adopt(Path(arguments[0]), root)) or 'no workload'}")
     for name, text in generated(root).items():
         (root / name).write_text(text)
         print(f"Wrote {name}")
     for ids, what in zip(unexplained(root), ("add the missed", "remove the met"), strict=True):
         if ids:
             print(f"Under Bottlenecks in {PAGE}, {what} targets {', '.join(sorted(ids))}")
+    if names := " ".join(run.workload.name for run in latest(root / RESULTS) if outdated(run)):
+        print(f"Some workloads have changed since their run. Run `crdtsync bench run --size suite {names}`")
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ TOP, ROW, BAR, BOTTOM = 48, 22, 14, 52  # px
 DOUBLINGS = 3  # on each side of the goal; a longer bar ends at the edge
 MET, MISSED, FAINT = "#0b6e99", "#c2571a", "#666"
 TITLE = "Each result relative to its goal"
-LEGEND = "Thin lines span the samples. * Scaled down. Bars end at a factor of 8."
+LEGEND = "Thin lines span the samples. A circle marks a floor. * Scaled down. Bars end at a factor of 8."
 
 
 def overview(rows: Sequence[Verdict]) -> str:
@@ -68,6 +68,8 @@ def _row(row: Verdict, y: int) -> Iterator[str]:
     if len(row.samples) > 1:
         places = [_x(margin(row, value)) for value in row.samples]
         yield f'<line x1="{min(places)}" x2="{max(places)}" y1="{y}" y2="{y}" stroke="#000"/>'
+    if row.target.floor is not None:
+        yield f'<circle cx="{_x(margin(row, row.target.floor))}" cy="{y}" r="4" fill="#fff" stroke="#000"/>'
     result = quantity(row.value, f"\N{MULTIPLICATION SIGN} {row.peer}" if row.target.relative else row.unit)
     yield _text(RIGHT + 16, y + 4, result, f'fill="{colour}"')
 

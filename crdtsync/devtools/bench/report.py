@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 from pathlib import Path
 
 from crdtsync.devtools.bench import histograms, table
@@ -22,6 +23,7 @@ LOOPS = {
     "both": "Throughput in a closed loop, then response times in an open loop at the given rate.",
     "fixed": "A fixed amount of work.",
 }
+PAUSE_SECONDS = 300  # between two workloads, beyond which they count as separate runs
 CURVE = (0.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99)
 STYLE = """body{font-family:sans-serif;max-width:70em;margin:2em auto;padding:0 1em;color:#222}
 table{border-collapse:collapse;margin:1em 0}td,th{border:1px solid #ccc;padding:.3em .6em;text-align:left;
@@ -47,15 +49,59 @@ def latest(place: Path) -> list[Run]:
 
 
 def notes(runs: Sequence[Run]) -> list[str]:
-    """Return the notes that precede the figures: machine, load and caveats."""
-    machine = runs[-1].machine
+    """Return the notes that precede the figures: machine, load and caveats, for each group of runs made together."""
+    groups = _made_together(runs)
+    if len(groups) == 1:
+        return _conditions(runs)
+    lines = [f"The results come from {len(groups)} separate runs, of {_commits(runs)}."]
+    for group in groups:
+        began = datetime.fromisoformat(group[0].started)
+        setup, *loads = _conditions(group)
+        lines += [f"{_contents(group)}: run on {began:%Y-%m-%d at %H:%M} UTC. {setup}", *loads]
+    return lines
+
+
+def _made_together(runs: Sequence[Run]) -> list[list[Run]]:
+    """Group the runs that followed each other with one commit on one machine, oldest first."""
+    groups: list[list[Run]] = []
+    for run in sorted(runs, key=lambda run: run.started):
+        if groups and _follows(groups[-1][-1], run):
+            groups[-1].append(run)
+        else:
+            groups.append([run])
+    return groups
+
+
+def _follows(earlier: Run, later: Run) -> bool:
+    apart = datetime.fromisoformat(later.started) - datetime.fromisoformat(earlier.started)
+    same_setup = (earlier.commit, _machine(earlier)) == (later.commit, _machine(later))
+    return same_setup and apart.total_seconds() - earlier.seconds <= PAUSE_SECONDS
+
+
+def _contents(runs: Sequence[Run]) -> str:
+    """Name the targets of these runs, and the workloads that have none."""
+    targets = [row.target.id for row in verdicts(runs)]
+    return table.ids([*targets, *(run.workload.name for run in runs if not run.workload.targets)])
+
+
+def _commits(runs: Sequence[Run]) -> str:
     commits = sorted({run.commit.removesuffix("+")[:12] + "+" * run.commit.endswith("+") for run in runs})
-    usual, large = [run for run in runs if run.size != FULL], [run for run in runs if run.size == FULL]
-    lines = [
+    return f"commit{'s' * (len(commits) > 1)} {', '.join(commits) or 'unknown'}"
+
+
+def _machine(run: Run) -> str:
+    machine = run.machine
+    return (
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_bytes'] / 2**30:.0f} GiB, "
-        f"{machine['system']}, {machine['file_system']}; Python {runs[-1].versions['python']}, "
-        f"{runs[-1].versions['kernels']} kernels, commit{'s' * (len(commits) > 1)} {', '.join(commits) or 'unknown'}.",
-    ]
+        f"{machine['system']}, {machine['file_system']}; Python {run.versions['python']}, "
+        f"{run.versions['kernels']} kernels"
+    )
+
+
+def _conditions(runs: Sequence[Run]) -> list[str]:
+    """Describe the machine, the commit and the load of runs that were made together."""
+    usual, large = [run for run in runs if run.size != FULL], [run for run in runs if run.size == FULL]
+    lines = [f"{_machine(runs[-1])}, {_commits(runs)}."]
     if usual:
         lines.append(_load(usual))
     if large:  # these come from a separate command, run at another time
@@ -117,7 +163,7 @@ def markdown(runs: Sequence[Run]) -> str:
 def block(runs: Sequence[Run]) -> str:
     """Render the table of all targets between its markers, for embedding in a document."""
     judged = [run for run in runs if run.workload.targets]
-    return "\n\n".join([BEGIN, *_markdown_targets(complete(runs)), " ".join(notes(judged)) if judged else "", END])
+    return "\n\n".join([BEGIN, *_markdown_targets(complete(runs)), *(notes(judged) if judged else [""]), END])
 
 
 def _markdown_targets(rows: Sequence[Verdict]) -> list[str]:

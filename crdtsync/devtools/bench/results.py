@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.devtools.bench.workload import Params, Workload, find, names
+from crdtsync.devtools.bench.workload import Params, Workload, packaged
 from crdtsync.errors import ConfigError
 from crdtsync.storage.util.atomic_file import write_atomically
 
@@ -151,6 +151,5 @@ def load(path: Path) -> Run:
 
 def _with_current_targets(stored: Workload) -> Workload:
     """Give a packaged workload the targets that it has now. A user's own workload keeps its targets."""
-    current = find(stored.name) if stored.name in names() else stored
-    packaged = (current.title, current.driver) == (stored.title, stored.driver)
-    return msgspec.structs.replace(stored, targets=current.targets) if packaged else stored
+    current = packaged(stored)
+    return msgspec.structs.replace(stored, targets=current.targets) if current else stored

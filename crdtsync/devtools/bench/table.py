@@ -8,6 +8,7 @@ from crdtsync.devtools.bench.plots import number
 from crdtsync.devtools.bench.targets import NOT_JUDGED, Verdict
 
 COLUMNS = ("id", "measure", "crdtsync", "peer", "ratio", "floor", "goal", "samples: range", "met")
+OUTDATED = "measured with an earlier method or goal than this version has."
 
 
 def cells(row: Verdict) -> list[str]:
@@ -18,7 +19,7 @@ def cells(row: Verdict) -> list[str]:
 
 
 def footnotes(rows: Sequence[Verdict]) -> list[str]:
-    """Say why targets were not judged and how they were scaled down. Targets with the same reason share a line."""
+    """Say which targets were not judged, scaled down or outdated. Targets with the same reason share a line."""
     reasons: dict[str, list[str]] = {}
     for row in rows:
         if not row.judged:
@@ -26,6 +27,8 @@ def footnotes(rows: Sequence[Verdict]) -> list[str]:
         elif row.scaled:
             text = f"scaled down: {row.scaled}. `crdtsync bench run {row.workload}` runs the full size."
             reasons.setdefault(text, []).append(row.target.id)
+        if row.outdated:
+            reasons.setdefault(OUTDATED, []).append(row.target.id)
     return [f"{ids(each)} {reason}" for reason, each in reasons.items()]
 
 

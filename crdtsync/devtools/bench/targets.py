@@ -10,7 +10,7 @@ import msgspec
 from crdtsync.devtools.bench.drivers import driver
 from crdtsync.devtools.bench.results import Measured, Run
 from crdtsync.devtools.bench.stats import summary
-from crdtsync.devtools.bench.workload import FULL, QUICK, Target, Workload, suite
+from crdtsync.devtools.bench.workload import FULL, QUICK, Target, Workload, packaged, suite
 
 NOT_JUDGED = "not judged"
 KEEPS = ("memory", "process", "disk")  # durability levels, weakest first
@@ -29,6 +29,7 @@ class Verdict(msgspec.Struct, frozen=True):
     ratio: float | None = None
     samples: tuple[float, ...] = ()  # what the goal applies to, in each repetition
     scaled: str = ""  # how the run was smaller than the target says
+    outdated: bool = False  # whether the workload's method or goals have changed since the run
 
     @property
     def value(self) -> float | None:
@@ -99,7 +100,7 @@ def verdict(run: Run, target: Target) -> Verdict:
     return Verdict(
         target, run.workload.name, run.unit(target.figure).unit, met, figure,
         target.against or (peer.title if peer is not None else target.peer), peer_figure, ratio, tuple(samples),
-        scaled(run, target),
+        scaled(run, target), outdated(run),
     )  # fmt: skip
 
 
@@ -109,6 +110,12 @@ def scaled(run: Run, target: Target) -> str:
     return ", ".join(
         f"`{name}` is {used[name]:,.0f} instead of {full:,}" for name, full in target.scale.items() if used[name] < full
     )
+
+
+def outdated(run: Run) -> bool:
+    """Return whether a run is of an earlier revision of a packaged workload."""
+    current = packaged(run.workload)
+    return current is not None and run.workload.revision < current.revision
 
 
 def median(values: Sequence[float]) -> float | None:

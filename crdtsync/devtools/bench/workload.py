@@ -60,6 +60,7 @@ class Workload(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     driver: str
     systems: tuple[str, ...]
     loop: str  # one of LOOPS: see docs/benchmarks.md
+    revision: int = 1  # rises when the method or a goal changes, so that reports can mark earlier results
     group: str = ""  # a name that `bench run` accepts for all workloads that have it
     repetitions: int = 5
     timeout: float = 300.0  # seconds that one sample may take
@@ -92,11 +93,17 @@ def names() -> list[str]:
 
 def find(name: str) -> Workload:
     """Load a workload by name or by the path of a TOML file. Raises ConfigError."""
-    packaged = PACKAGED / f"{name}.toml"
-    path = packaged if packaged.is_file() else Path(name)
+    in_package = PACKAGED / f"{name}.toml"
+    path = in_package if in_package.is_file() else Path(name)
     if path.suffix != ".toml" or not path.is_file():
         raise ConfigError(f"There is no workload {name!r}.", hint="`crdtsync bench list` shows all workloads.")
     return load(path)
+
+
+def packaged(stored: Workload) -> Workload | None:
+    """Return the present version of a workload from a result file, or None if it is a user's own."""
+    current = find(stored.name) if stored.name in names() else None
+    return current if current and (current.title, current.driver) == (stored.title, stored.driver) else None
 
 
 def suite() -> list[Workload]:

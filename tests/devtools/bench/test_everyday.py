@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +11,7 @@ import pytest
 
 from crdtsync.cli.commands.bench import chosen
 from crdtsync.devtools.bench import workload
-from crdtsync.devtools.bench.adapters import adapter
+from crdtsync.devtools.bench.adapters import adapter, open_adapter
 from crdtsync.devtools.bench.drivers import counter_calls, driver
 from crdtsync.devtools.bench.results import Check, Sample
 from crdtsync.devtools.bench.sample import Task, params_of
@@ -73,3 +75,31 @@ def test_store_that_is_empty_after_a_kill_is_noticed(name: str, tmp_path: Path) 
 def test_stale_read_in_ycsb_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adapter("sqlite-normal"), "get_record", lambda self, key: "stale")
     assert failed(sample("ycsb-a", "sqlite-normal", tmp_path).checks) == ["every read gives what was written last"]
+
+
+@pytest.mark.parametrize(
+    ("name", "system", "figure"),
+    [
+        ("record-writes", "crdtsync-records", "writes"),
+        ("record-writes", "sqlite-records", "writes"),
+        ("record-ycsb-a", "crdtsync-records", "rate"),
+        ("record-feed", "crdtsync-records", "backlog"),
+        ("durable-one", "sqlite", "rate"),
+        ("ycsb-a", "sqlite-normal", "rate"),
+    ],
+)
+def test_closing_the_store_counts_as_writing(
+    name: str, system: str, figure: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real = adapter(system).reopen
+    monkeypatch.setattr(adapter(system), "reopen", lambda self: real(self) + math.inf)
+    monkeypatch.setattr(adapter(system), "survives_kill", False)  # so that the sample closes its node
+    assert sample(name, system, tmp_path).figures[figure] == 0
+
+
+@pytest.mark.parametrize("system", ["sqlite", "sqlite-normal", "sqlite-records"])
+def test_sqlite_keeps_its_files_to_itself(system: str, tmp_path: Path) -> None:
+    with closing(open_adapter(system, tmp_path)) as opened:
+        opened.reopen()
+        modes = [opened.connection.execute(f"PRAGMA {name}_mode").fetchone()[0] for name in ("locking", "journal")]
+    assert modes == ["exclusive", "wal"]

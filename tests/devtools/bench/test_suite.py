@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import time
 from pathlib import Path
@@ -46,6 +47,12 @@ class FakeSamples:
         self.now += self.seconds
         self.tasks.append(task)
         return Sample(dict.fromkeys(driver(task.driver).UNITS, 1.0), [Check("it is right", True)])
+
+
+def copy_documents(root: Path) -> None:
+    for name in (publish.PAGE, publish.PLOT, publish.README):
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(publish.ROOT / name, root / name)
 
 
 def test_suite_has_every_target_with_its_goal() -> None:
@@ -99,9 +106,7 @@ def test_suite_is_run_reported_and_published(
     printed = capsys.readouterr().err
     assert "not judged" not in printed and "S3 scaled down: `overwrites` is " in printed
 
-    for name in (publish.PAGE, publish.PLOT, publish.README):
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(publish.ROOT / name, root / name)
+    copy_documents(root)
     shutil.copytree(DATA, root / publish.RESULTS)
     (merge,) = out.glob("merge-*.json")
     good = load(merge)
@@ -121,6 +126,67 @@ def test_suite_is_run_reported_and_published(
     )
     readme = (root / publish.README).read_text()
     assert readme.count("| **1** |") == len(publish.HEADLINES) and "**11 of the 30 judged goals are not" in readme
+
+
+def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    FakeSamples(monkeypatch, 100.0)
+    first, second, root = tmp_path / "first", tmp_path / "second", tmp_path / "tree"
+    copy_documents(root)
+    assert main(["bench", "run", "--out", str(first)]) == 0
+    for path in first.iterdir():
+        save(msgspec.structs.replace(load(path), started="2020-01-01T10:00:00+00:00"), path)
+    publish.main([str(first)], root)
+    before = {path.name: path.read_bytes() for path in (root / publish.RESULTS).iterdir()}
+
+    monkeypatch.setattr(runner.machine, "commit", lambda: "def")
+    again = ["bench", "run", "hub-tables", "--size", "suite", "--out"]
+    for name, options in (("alone", ["--system", "hub-one-way"]), ("changed", ["--param", "at_once=1000"])):
+        assert main([*again, str(tmp_path / name), *options]) == 0
+        with pytest.raises(ConfigError, match=r"no complete and correct run of: hub-tables\."):
+            publish.main([str(tmp_path / name)], root)
+    assert main([*again, str(second)]) == 0
+    publish.main([str(second)], root)
+    publish.main([str(first)], root)  # an older run replaces nothing
+
+    after = {path.name: path.read_bytes() for path in (root / publish.RESULTS).iterdir()}
+    assert [name for name in before | after if before.get(name) != after.get(name)] == ["hub-tables-suite.json"]
+    page = (root / publish.PAGE).read_text()
+    assert "The results come from 2 separate runs, of commits abc, def." in page
+    assert re.search(r"^C1, .* H4, H7, .* S10: run on 2020-01-01 at 10:00 UTC\. .* commit abc\.", page, re.M)
+    assert re.search(r"^H5, H6: run on .* commit def\.", page, re.M)
+
+
+def test_result_of_an_earlier_method_is_marked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    FakeSamples(monkeypatch, 100.0)
+    assert main(["bench", "run", "record-writes", "--size", "suite", "--out", str(tmp_path)]) == 0
+    (run,) = latest(tmp_path)
+    assert publish.publishable(run) and table.footnotes(verdicts([run])) == []
+    run.workload = msgspec.structs.replace(run.workload, revision=run.workload.revision - 1)
+    assert not publish.publishable(run) and table.footnotes(verdicts([run])) == [f"E1 {table.OUTDATED}"]
+
+
+@pytest.mark.parametrize(
+    ("bounds", "cells"),
+    [
+        ({"floor": 50.0, "least": 100.0}, ["≥ 50/s", "≥ 100/s", "yes"]),
+        ({"floor": 100.0, "least": 200.0}, ["≥ 100/s", "≥ 200/s", "floor only"]),
+        ({"floor": 150.0, "least": 200.0}, ["≥ 150/s", "≥ 200/s", "no"]),
+        ({"floor": 150.0, "most": 50.0}, ["≤ 150/s", "≤ 50/s", "floor only"]),
+        ({"floor": 80.0, "most": 50.0}, ["≤ 80/s", "≤ 50/s", "no"]),
+    ],
+)
+def test_floor_is_shown_and_judged_beside_the_goal(bounds: dict[str, float], cells: list[str]) -> None:
+    target = workload.Target(id="X1", what="a rate", figure="rate", **bounds)
+    (row,) = verdicts([synthetic.run({"crdtsync": synthetic.measured([100.0] * 5)}, (target,))])
+    found = dict(zip(table.COLUMNS, table.cells(row), strict=True))
+    assert [found["floor"], found["goal"], found["met"]] == cells
+
+
+def test_floor_without_one_goal_is_refused(tmp_path: Path) -> None:
+    path = tmp_path / "own.toml"
+    path.write_text((workload.PACKAGED / "hub-size.toml").read_text().replace("most = 1.3", ""))
+    with pytest.raises(ConfigError, match="target H7 has a floor, so it needs exactly one of least and most"):
+        workload.load(path)
 
 
 def test_smaller_run_is_marked_and_a_quick_one_is_not_judged() -> None:

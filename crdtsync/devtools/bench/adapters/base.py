@@ -51,6 +51,13 @@ class Adapter:
     def settle(self) -> None:
         """Wait until background work has moved all writes to their final storage."""
 
+    def reopen(self) -> float:
+        """Close an embedded store and open it again. Return the seconds that closing took, which count as writing.
+
+        A server keeps running, so the result is 0.
+        """
+        return 0.0
+
     def close(self) -> None:
         """Release all resources, including child processes."""
 

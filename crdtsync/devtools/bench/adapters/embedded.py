@@ -97,10 +97,13 @@ class Embedded(Adapter):
         """Wait for the checkpoints."""
         settle(self.node)
 
-    def reopen(self) -> None:
+    def reopen(self) -> float:
         """Close the node and open it again, so that its memtable and caches are empty."""
+        begin = self.clock()
         self.node.close()
+        seconds = self.clock() - begin
         self.node = crdtsync.open(self.directory / "node", **self.settings)
+        return seconds
 
     def background_work(self) -> dict[str, int]:
         """Return the number of checkpoints and the WAL bytes written so far."""

@@ -9,7 +9,6 @@ import sqlite3
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from crdtsync import Change
@@ -22,7 +21,6 @@ from crdtsync.errors import Overloaded
 Operation = tuple[str, str | None, str]  # (key, field, value) updates a field; without a field it reads the record
 
 CONSUMER = "bench"
-CACHE_KIB = 256 * 1024  # about as much memory as crdtsync takes under sustained writes
 # A rowid table: for rows of 1 kB it is faster than WITHOUT ROWID.
 TABLE = f"CREATE TABLE IF NOT EXISTS records (key TEXT PRIMARY KEY, {', '.join(f'{name} TEXT' for name in FIELDS)})"
 UPSERT = (
@@ -113,9 +111,9 @@ class SqliteRecords(SqliteNormal):
 
     title = "SQLite, WAL, synchronous=NORMAL, a column per field"
 
-    def __init__(self, directory: Path) -> None:
-        super().__init__(directory)
-        self.connection.execute(f"PRAGMA cache_size=-{CACHE_KIB}")
+    def connect(self) -> None:
+        """Open the connection, and create the table of records."""
+        super().connect()
         self.connection.execute(TABLE)
         self.connection.row_factory = sqlite3.Row  # the cheapest form of a record that has its field names
         self.execute = self.connection.cursor().execute

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import sqlite3
+import threading
 from collections.abc import Callable, Sequence
 from itertools import count
 from pathlib import Path
 
 from crdtsync.devtools.bench.adapters.base import Adapter
 
-BUSY = 60.0  # seconds that a writer waits for the database lock
+CACHE_KIB = 256 * 1024  # about as much memory as crdtsync takes under sustained writes
 TABLE = "CREATE TABLE IF NOT EXISTS rows (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID"
 PUT = "INSERT INTO rows VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value"
 
@@ -18,30 +19,37 @@ class Sqlite(Adapter):
     """WAL, synchronous=FULL: one transaction for each call of put_all and of a committer."""
 
     title = "SQLite, WAL, synchronous=FULL"
-    semantics = "one machine, transactions"
+    semantics = "one process (locking_mode=EXCLUSIVE), transactions"
     durability = "synced by every transaction (synchronous=FULL)"
     keeps = "disk"
     synchronous = "FULL"
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self.file = directory / "sqlite.db"
-        self.connections: list[sqlite3.Connection] = []
-        self.connection = self.connect()
-        self.connection.execute(TABLE)
+        self._turn = threading.Lock()  # of the threads that share the connection
+        self.connect()
 
     @classmethod
     def version(cls) -> str:
         """Return the version of this Python's SQLite library."""
         return sqlite3.sqlite_version
 
-    def connect(self) -> sqlite3.Connection:
-        """Open a connection with the measured settings."""
-        connection = sqlite3.connect(self.file, timeout=BUSY, isolation_level=None, check_same_thread=False)
-        self.connections.append(connection)
-        connection.execute("PRAGMA journal_mode=WAL")
-        connection.execute(f"PRAGMA synchronous={self.synchronous}")
-        return connection
+    def connect(self) -> None:
+        """Open the only connection. Like a node, it keeps its files to itself, so no call has to lock them."""
+        self.connection = sqlite3.connect(self.directory / "sqlite.db", isolation_level=None, check_same_thread=False)
+        self.connection.execute("PRAGMA locking_mode=EXCLUSIVE")  # first, so that the WAL needs no shared memory
+        self.connection.execute("PRAGMA journal_mode=WAL")
+        self.connection.execute(f"PRAGMA synchronous={self.synchronous}")
+        self.connection.execute(f"PRAGMA cache_size=-{CACHE_KIB}")
+        self.connection.execute(TABLE)
+
+    def reopen(self) -> float:
+        """Close the database, which checkpoints its WAL, and open it again."""
+        begin = self.clock()
+        self.close()
+        seconds = self.clock() - begin
+        self.connect()
+        return seconds
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
         """Write all keys in one transaction."""
@@ -76,17 +84,18 @@ class Sqlite(Adapter):
         return {key: row[0] if row else None for key, row in found.items()}
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """Return a function that commits one transaction on a dedicated connection."""
-        connection, numbers = self.connect(), count()
+        """Return a function that commits one transaction. Threads take turns, as SQLite has one writer at a time."""
+        execute, numbers = self.connection.execute, count()
 
         def commit(writes: int) -> None:
-            if writes == 1:  # a statement on its own is a transaction, and saves two calls
-                connection.execute(PUT, (f"{thread}:{next(numbers)}", "1"))
-                return
-            connection.execute("BEGIN IMMEDIATE")
-            for _ in range(writes):
-                connection.execute(PUT, (f"{thread}:{next(numbers)}", "1"))
-            connection.execute("COMMIT")
+            with self._turn:
+                if writes == 1:  # a statement on its own is a transaction, and saves two calls
+                    execute(PUT, (f"{thread}:{next(numbers)}", "1"))
+                    return
+                execute("BEGIN IMMEDIATE")
+                for _ in range(writes):
+                    execute(PUT, (f"{thread}:{next(numbers)}", "1"))
+                execute("COMMIT")
 
         return commit
 
@@ -95,9 +104,8 @@ class Sqlite(Adapter):
         return int(self.connection.execute("SELECT count(*) FROM rows").fetchone()[0])
 
     def close(self) -> None:
-        """Close all connections."""
-        for connection in self.connections:
-            connection.close()
+        """Close the connection."""
+        self.connection.close()
 
 
 class SqliteNormal(Sqlite):

@@ -20,6 +20,7 @@ UNITS = {
     "fairness": Unit("", higher=True, what="batches of the slowest thread, relative to the mean"),
     **units("commit", "a batch"),
 }
+BEFORE_KILL_SECONDS = 0.1
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -29,6 +30,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
     warm_up: float
     threads: int
     batch: int
+    until_closed: bool = False  # whether closing an embedded store counts as part of the time
 
 
 def measure(task: Task, params: Params) -> Sample:
@@ -43,12 +45,17 @@ def measure(task: Task, params: Params) -> Sample:
     times = [nanoseconds for each in commits for nanoseconds in each]
     written = (sum(map(len, warmed)) + len(times)) * params.batch
     stall_figures, packed = meter.figures("commit", len(times) * params.batch, times)
+    if params.until_closed:
+        took += system.reopen()
     figures = {"rate": len(times) * params.batch / took, "commits": len(times) / took}
     figures["fairness"] = min(map(len, commits)) * params.threads / len(times)
     figures |= stall_figures
     found = system.committed()
     checks = [Check("every acknowledged write is there", found == written, f"{found} of {written}")]
     if system.survives_kill:
+        if params.until_closed:  # the kill must find writes that no close has stored
+            (more,), _ = commit_for([Worker(system, 0, params.batch)], BEFORE_KILL_SECONDS)
+            written += len(more) * params.batch
         return Sample(figures, checks, {"commit": packed}, expected={"written": written})
     system.close()
     return Sample(figures, checks, {"commit": packed})

@@ -16,7 +16,11 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import same, timed
 
-UNITS = {"backlog": Unit("1/s", higher=True, what="records read from the backlog per second"), **record_writes.UNITS}
+UNITS = {
+    "backlog": Unit("1/s", higher=True, what="records read from the backlog per second, until the store is closed"),
+    "writes": record_writes.UNITS["writes"],
+    "call_rate": Unit("1/s", higher=True, what="records read or written per second, until the last call returns"),
+}
 Params = record_writes.Params
 
 
@@ -27,9 +31,10 @@ def measure(task: Task, params: Params) -> Sample:
     records = datasets.records(random.Random(task.seed), params.records)
     with closing(open_adapter(task.system, task.place)) as system:
         changes, seconds = timed(system.backlog_reader(records))
+        closing_seconds = system.reopen()  # the consumer's commits are writes
     found = sorted(((change.key, change.value) for change in changes), key=lambda pair: pair[0])
     check = same("every record arrives once and complete", found, sorted(records.items()))
-    return Sample({"backlog": len(records) / seconds}, [check])
+    return Sample({"backlog": len(records) / (seconds + closing_seconds), "call_rate": len(records) / seconds}, [check])
 
 
 def verify(task: Task, params: Params) -> list[Check]:

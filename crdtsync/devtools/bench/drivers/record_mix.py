@@ -16,7 +16,10 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import CHECKED_READS, same, timed
 
-UNITS = {"rate": Unit("1/s", higher=True, what="operations per second, one caller")}
+UNITS = {
+    "rate": Unit("1/s", higher=True, what="operations per second, one caller; with updates, until the store is closed"),
+    "call_rate": Unit("1/s", higher=True, what="operations per second, until the last call returns"),
+}
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -37,6 +40,7 @@ def measure(task: Task, params: Params) -> Sample:
         system.load(records)
         system.mixer(operations[: params.warm_up])()
         last, seconds = timed(system.mixer(operations[params.warm_up :]))
+        closing_seconds = system.reopen() if params.update else 0.0
         stored = system.stored(records)
     replay(records, operations[: params.warm_up])
     expected = replay(records, operations[params.warm_up :])[-CHECKED_READS:]
@@ -44,7 +48,8 @@ def measure(task: Task, params: Params) -> Sample:
         same("reads return the latest record", [record and dict(record) for record in last], expected),
         same("every update is stored", stored, list(records.values())),
     ]
-    return Sample({"rate": params.operations / seconds}, checks)
+    figures = {"rate": params.operations / (seconds + closing_seconds), "call_rate": params.operations / seconds}
+    return Sample(figures, checks)
 
 
 def draw(rng: random.Random, keys: Sequence[str], params: Params) -> list[Operation]:

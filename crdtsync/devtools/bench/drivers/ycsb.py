@@ -1,7 +1,8 @@
 """The YCSB mixes: throughput in a closed loop, then latency at a fixed rate in an open loop, on the same records.
 
 A record of ten 100-byte fields is stored as one 1,000-byte value. Keys follow YCSB's scrambled zipfian distribution
-(theta 0.99), except in workload D, where the latest keys are the most likely.
+(theta 0.99), except in workload D, where the latest keys are the most likely. In a mix that writes, the throughput
+includes the time to close an embedded store.
 """
 
 from __future__ import annotations
@@ -132,8 +133,12 @@ def measure(task: Task, params: Params) -> Sample:
     try:
         mix = Mix(system, params, task.seed)
         mix.load()
-        throughput(mix, params.warm_up)
-        rate = throughput(mix, params.seconds)
+        system.reopen()  # so that finishing the load is not timed
+        closed_loop(mix, params.warm_up)
+        done, seconds = closed_loop(mix, params.seconds)
+        if params.update or params.insert or params.modify:
+            seconds += system.reopen()
+            closed_loop(mix, params.warm_up)
         paced = OpenLoop(params.rate, params.seconds, task.seed)
         paced.run(partial(mix.run, 1))
         looked_at = mix.rng.sample(sorted(mix.written), min(READ_BACK, len(mix.written)))
@@ -145,16 +150,16 @@ def measure(task: Task, params: Params) -> Sample:
         Check("every read gives what was written last", mix.wrong == 0, f"{mix.wrong} do not" if mix.wrong else ""),
         Check("what was written last is there at the end", lost == 0, f"{lost} records are not" if lost else ""),
     ]
-    return Sample({"rate": rate, **paced.figures()}, checks, paced.histograms(), paced.faults())
+    return Sample({"rate": done / seconds, **paced.figures()}, checks, paced.histograms(), paced.faults())
 
 
-def throughput(mix: Mix, seconds: float) -> float:
-    """Return the operations per second of a closed loop, excluding the time to draw and check them."""
+def closed_loop(mix: Mix, seconds: float) -> tuple[int, float]:
+    """Run operations for `seconds`. Return their number and their seconds, without the time to draw and check them."""
     done, spent, end = 0, 0.0, time.perf_counter() + seconds
     while not done or time.perf_counter() < end:
         spent += mix.run(SLICE)
         done += SLICE
-    return done / spent
+    return done, spent
 
 
 def verify(task: Task, params: Params) -> list[Check]:
