@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from decimal import Decimal
 from typing import Any
 
@@ -15,7 +16,6 @@ def _number(text: str) -> float | Decimal:
 
 
 _decoder = msgspec.json.Decoder(float_hook=_number)
-_encoder = msgspec.json.Encoder()
 
 
 def loads(text: bytes | str) -> Any:
@@ -26,6 +26,5 @@ def loads(text: bytes | str) -> Any:
         raise ValueError(str(error)) from None
 
 
-def dumps(value: Any) -> bytes:
-    """Decimals and UUIDs become strings, dates and times ISO 8601, bytes base64."""
-    return _encoder.encode(value)
+# Decimals and UUIDs become strings, dates and times ISO 8601, bytes base64.
+dumps: Callable[[Any], bytes] = msgspec.json.Encoder().encode

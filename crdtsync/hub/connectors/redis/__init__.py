@@ -88,12 +88,15 @@ class Redis(Connector):
         if mode == "stream" and (erased := {write.key.encode() for write in writes if write.erase}):
             streams.erase(self.client, flow.resource, erased)
         commands = streams.append if mode == "stream" else cache.store
-        packed: list[bytes] = []
-        for index, write in enumerate(writes):
-            try:
-                packed += [pack(command) for command in commands(flow, write)]
-            except (TypeError, ValueError) as error:
-                results[index] = Result("rejected", f"The record cannot be encoded: {error}")
+        try:
+            packed = list(map(pack, commands(flow, writes)))
+        except (TypeError, ValueError):  # find the records at fault, and send the others
+            packed = []
+            for index, write in enumerate(writes):
+                try:
+                    packed += list(map(pack, commands(flow, [write])))
+                except (TypeError, ValueError) as error:
+                    results[index] = Result("rejected", f"The record cannot be encoded: {error}")
         self.client.transaction(packed)
         return results
 

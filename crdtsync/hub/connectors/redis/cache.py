@@ -6,6 +6,7 @@ import math
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Any
 
 from crdtsync.hub import jsontext
@@ -27,22 +28,31 @@ def remove(flow: Flow, writes: Sequence[Write]) -> Command:
     return ("UNLINK", *[prefix + write.key + suffix for write in writes])
 
 
-def store(flow: Flow, write: Write) -> list[Command]:
-    """The commands that replace the cached value of a record."""
-    if write.deleted:
-        return [remove(flow, [write])]
-    key, record, ttl = write.key.join(_around_key(flow)), record_of(write), math.ceil(flow.options.ttl * 1000)
-    if flow.options.store_as == "json":
-        command = ("SET", key, jsontext.dumps(record))
-        return [(*command, "PX", ttl) if ttl else command]
-    fields = [part for name, value in record.items() if value is not None for part in (name, _text(value))]
-    commands: list[Command] = [("UNLINK", key), ("HSET", key, *fields)]
-    return [*commands, ("PEXPIRE", key, ttl)] if ttl else commands
+def store(flow: Flow, writes: Sequence[Write]) -> list[Command]:
+    """The commands that replace the cached values of records.  They are few, because each costs both sides time."""
+    (prefix, suffix), ttl = _around_key(flow), math.ceil(flow.options.ttl * 1000)
+    records = {prefix + write.key + suffix: record_of(write) for write in writes if not write.deleted}
+    as_hash = flow.options.store_as == "hash"
+    removed = writes if as_hash else [write for write in writes if write.deleted]
+    commands = [remove(flow, removed)] if removed else []
+    if as_hash:
+        commands += [("HSET", key, *_hash_fields(record)) for key, record in records.items()]
+        commands += [("PEXPIRE", key, ttl) for key in records if ttl]
+    elif ttl:
+        commands += [("SET", key, jsontext.dumps(record), "PX", ttl) for key, record in records.items()]
+    elif records:
+        entries: Iterator[Command] = zip(records, map(jsontext.dumps, records.values()), strict=True)
+        commands.append(("MSET", *chain.from_iterable(entries)))
+    return commands
 
 
-def _text(value: Any) -> str | bytes:
-    """A value as a field of a hash: JSON, without the quotes around text, decimals and dates."""
-    return value if isinstance(value, str) else jsontext.dumps(value).strip(b'"')
+def _hash_fields(record: dict[str, Any]) -> list[str | bytes]:
+    """Names and values in turn.  A value is JSON, without the quotes around text, decimals and dates."""
+    fields: list[str | bytes] = []
+    for name, value in record.items():
+        if value is not None:
+            fields += name, value if isinstance(value, str) else jsontext.dumps(value).strip(b'"')
+    return fields
 
 
 def scan(client: Client, flow: Flow, cursor: int) -> Iterator[Page]:

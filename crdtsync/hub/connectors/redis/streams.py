@@ -21,11 +21,15 @@ TRIMMED = "trimmed or deleted before the hub stored {}. Send again what is missi
 Entries = dict[str, list[Any]]  # stream -> [id, fields] for each entry; no fields if it is gone
 
 
-def append(flow: Flow, write: Write) -> list[Command]:
+def append(flow: Flow, writes: Sequence[Write]) -> list[Command]:
+    """The commands that add an entry for each write."""
     options = flow.options
-    body, headers = messages.encode(flow, write, options.format)
-    fields = (KEY_FIELD, write.key, options.body_field, body, *chain.from_iterable(headers.items()))
-    return [("XADD", flow.resource, "MAXLEN", "~", options.max_length, "*", *fields)]
+    commands: list[Command] = []
+    for write in writes:
+        body, headers = messages.encode(flow, write, options.format)
+        fields = (KEY_FIELD, write.key, options.body_field, body, *chain.from_iterable(headers.items()))
+        commands.append(("XADD", flow.resource, "MAXLEN", "~", options.max_length, "*", *fields))
+    return commands
 
 
 def erase(client: Client, stream: str, keys: set[bytes]) -> None:
