@@ -62,7 +62,7 @@ cdef inline object parse_bytes(object parser, const unsigned char* data, Py_ssiz
 
 
 def parse_row(list columns not None, texts):
-    """`values.parse_row`."""
+    """`values.reference_parse_row`."""
     cdef dict data = {}
     cdef Py_ssize_t index
     if len(texts) != len(columns):
@@ -111,7 +111,7 @@ cdef Py_ssize_t take_tuple(bytes message, Py_ssize_t at, list columns, dict data
 
 
 def read_tuple(bytes message not None, Py_ssize_t at, list columns not None):
-    """`pgoutput.read_tuple`."""
+    """`pgoutput.reference_read_tuple`."""
     cdef dict data = {}
     at = take_tuple(message, at, columns, data)
     return data, at

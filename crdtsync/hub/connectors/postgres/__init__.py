@@ -10,6 +10,7 @@
 | `publication` | creates the publication and the slot                      |
 | `replication` | follows the slot, and confirms what the hub has stored    |
 | `snapshot`    | scans a table while the stream runs                       |
+| `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |
 | `checks`      | `crdtsync hub check`                                      |
 """

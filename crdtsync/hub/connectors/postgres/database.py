@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
 import psycopg2
-from psycopg2 import extensions
+from psycopg2 import errors, extensions
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import values
@@ -31,12 +31,17 @@ SESSION = """
     SET bytea_output = hex; SET standard_conforming_strings = on; SET default_transaction_isolation = 'read committed';
     SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'
 """
-AS_TEXT = extensions.new_type(tuple(extensions.string_types), "AS_TEXT", lambda text, _: text)
+AS_TEXT = dict.fromkeys(extensions.string_types, extensions.UNICODE)  # psycopg2's compiled caster, for every type
+OPEN_TRANSACTION = (extensions.TRANSACTION_STATUS_INTRANS, extensions.TRANSACTION_STATUS_INERROR)
 
 TABLE = """
-    SELECT c.oid, nspname, relname, format('%%I.%%I', nspname, relname), relkind, relreplident, relpersistence = 'p',
+    SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind, relreplident, relpersistence = 'p',
         (SELECT json_agg(json_build_array(
-                attname, format_type(atttypid, atttypmod), atttypid::int8, attnotnull, attgenerated != ''
+                attname, format_type(atttypid, atttypmod), atttypid::int8, attnotnull, attgenerated != '',
+                (SELECT typtype IN ('b', 'e') AND typarray != 0 AND typdelim = ',' AND typname != 'json'
+                    AND (atttypmod < 0 OR typname IN ('numeric', 'timestamp', 'timestamptz', 'varchar'))
+                    FROM pg_type WHERE oid = atttypid),
+                CASE WHEN atttypid = 'varchar'::regtype AND atttypmod >= 0 THEN atttypmod - 4 END
             ) ORDER BY attnum)
             FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
         (SELECT json_agg(json_build_array(
@@ -45,9 +50,13 @@ TABLE = """
                 indexrelid::regclass::text, indisunique AND indpred IS NULL,
                 indimmediate AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident),
                 indimmediate) ORDER BY NOT indisprimary, indexrelid)
-            FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indexprs IS NULL)
+            FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indexprs IS NULL),
+        relkind = 'p' OR relhasrules OR relrowsecurity
+            OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND (NOT tgisinternal OR tgfoid IN (
+                '"RI_FKey_cascade_upd"'::regproc, '"RI_FKey_setnull_upd"'::regproc, '"RI_FKey_setdefault_upd"'::regproc
+            )))
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE c.oid = to_regclass(%s) AND relkind IN ('r', 'p')
+    WHERE c.oid = to_regclass($1) AND relkind IN ('r', 'p')
 """
 
 
@@ -57,6 +66,8 @@ class Column:
     parser: values.Parser | None
     not_null: bool
     generated: bool
+    scalar: bool  # an array of its type takes the same texts as the column, with the exception of `length_max`
+    length_max: int | None  # of a varchar
 
 
 @dataclass
@@ -81,6 +92,7 @@ class Relation:
     columns: dict[str, Column]
     indexes: list[Index]  # the primary key first
     identity: list[str]  # the columns that the stream reports of a deleted row
+    reactive: bool  # an insert or update may do more or less than it says: triggers, rules, policies or cascades
 
     @property
     def rows(self) -> str:
@@ -92,10 +104,9 @@ class Relation:
         """The indexes that tell all rows apart."""
         return [i for i in self.indexes if i.unique and all(self.columns[name].not_null for name in i.columns)]
 
-    def record(self, texts: Sequence[str | None]) -> dict[str, Any]:
-        """A row from the text of each column."""
-        pairs = zip(self.columns.items(), texts, strict=True)
-        return {name: values.parse(column.parser, text) for (name, column), text in pairs}
+    @cached_property
+    def parsers(self) -> values.Columns:
+        return [(name, column.parser) for name, column in self.columns.items()]
 
 
 class MissingTable(Unavailable):
@@ -124,6 +135,7 @@ class Database:
         self.settings = settings
         self._opened: list[Any] = []
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
+        self._prepared: bool | None = None  # whether the session has the query TABLE; None: not yet tried
 
     def connect(self, factory: Any = None) -> Any:
         """Another connection, which `close` closes too."""
@@ -144,6 +156,7 @@ class Database:
 
     def close(self) -> None:
         self.__dict__.pop("connection", None)
+        self._prepared = None
         while self._opened:
             self._opened.pop().close()
 
@@ -151,9 +164,10 @@ class Database:
         """The rows of a statement.  One that holds users' names takes `literal` values, because a name may have a %."""
         with self.connection.cursor() as cursor:
             if as_text:
-                extensions.register_type(AS_TEXT, cursor)
+                cursor.string_types = AS_TEXT
             cursor.execute(statement, parameters or None)
-            return list(cursor.fetchall()) if cursor.description else []
+            rows: list[Any] = cursor.fetchall() if cursor.description else []
+            return rows
 
     def one(self, statement: str, *parameters: Any) -> Any:
         rows = self.query(statement, *parameters)
@@ -163,9 +177,9 @@ class Database:
         with self.connection.cursor() as cursor:
             return str(cursor.mogrify("%s", (value,)).decode())
 
-    def lsn(self, kind: str = "flush") -> int:
-        """The server's position in its write-ahead log."""
-        return int(self.one(f"SELECT pg_current_wal_{kind}_lsn() - '0/0'"))
+    def lsn(self) -> int:
+        """How far the server has flushed its write-ahead log."""
+        return int(self.one("SELECT pg_current_wal_flush_lsn() - '0/0'"))
 
     def parser(self, oid: int) -> values.Parser | None:
         """The parser of a type; None if its values stay text."""
@@ -186,10 +200,48 @@ class Database:
         return [self._describe(name, name) for (name,) in self.query(query, table.oid)] if table.partitioned else []
 
     def _describe(self, name_sql: str, shown: str) -> Relation:
-        if not (rows := self.query(TABLE, name_sql)):
+        if not (rows := self._catalog_rows(name_sql)):
             raise MissingTable(f"The database has no table {shown!r}. Create it, or correct `resource`.")
-        oid, schema, name, sql, kind, identity, logged, attributes, index_rows = rows[0]
+        oid, schema, name, sql, kind, identity, logged, attributes, index_rows, reactive = rows[0]
         columns = {name: Column(type_, self.parser(oid), *rest) for name, type_, oid, *rest in attributes or ()}
         indexes = [Index(*row) for row in index_rows or ()]
         reported = list(columns) if identity == "f" else next((i.columns for i in indexes if i.identity), [])
-        return Relation(oid, schema, name, sql, kind == "p", logged, columns, indexes, reported)
+        return Relation(oid, schema, name, sql, kind == "p", logged, columns, indexes, reported, reactive)
+
+    def _catalog_rows(self, name_sql: str) -> list[Any]:
+        """Every batch asks, and planning the query costs several times as much as running it.  So it is prepared."""
+        argument = self.literal(name_sql)
+        if self._prepared is not False:
+            prepare = "" if self._prepared else f"PREPARE crdtsync_table (text) AS {TABLE};"
+            try:
+                self._prepared = True
+                return self.query(f"{prepare} EXECUTE crdtsync_table ({argument})")
+            except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
+                self._prepared = False  # a pooler gives each transaction another session
+        return self.query(TABLE.replace("$1", argument))
+
+
+class Transaction:
+    """A context that commits at its end, or rolls back.  Statements without a result share a later round trip."""
+
+    def __init__(self, db: Database) -> None:
+        self._db, self._unsent = db, ["BEGIN"]
+
+    def __enter__(self) -> Transaction:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            if kind is None:
+                self.query("COMMIT")
+        finally:
+            if self._db.connection.info.transaction_status in OPEN_TRANSACTION:
+                self._db.query("ROLLBACK")
+
+    def add(self, statement: str) -> None:
+        """Run a statement before the next query, which raises its error."""
+        self._unsent.append(statement)
+
+    def query(self, statement: str, *, as_text: bool = False) -> list[Any]:
+        statements, self._unsent = [*self._unsent, statement], []
+        return self._db.query("; ".join(statements), as_text=as_text)

@@ -1,16 +1,19 @@
 """A parser for version 1 of the pgoutput protocol, which sends complete transactions in commit order.
 
-The manual describes the messages under "Logical Replication Message Formats".
+The manual describes the messages under "Logical Replication Message Formats".  If the hub's extension is built, its
+`simple_change` decodes the commonest changes in place of `Decoder._change`.
 """
 
 from __future__ import annotations
 
-import json
 import struct
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
+from crdtsync.hub import compiled
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.rows import NUMBER_MAX, Source, version_at
@@ -23,9 +26,8 @@ MARK = "crdtsync"  # the prefix of the logical message that announces the hub's 
 
 _uint32 = struct.Struct(">I").unpack_from
 _uint64 = struct.Struct(">Q").unpack_from
-_begin = struct.Struct(">Qq").unpack_from
-
-Columns = list[tuple[str, values.Parser | None]]
+_begin = struct.Struct(">QqI").unpack_from
+_parse_mark = msgspec.json.Decoder(tuple[int, list[str], list[list[str]]]).decode
 
 
 @dataclass(slots=True)
@@ -33,29 +35,79 @@ class _Layout:
     """A table's columns at this point of the log."""
 
     source: Source
-    columns: Columns
+    columns: values.Columns
     identity: list[str]
 
 
-def _tuple(message: bytes, at: int, columns: Columns) -> tuple[dict[str, Any], int]:
+class _Mark:
+    """The rows that the hub wrote in a transaction.  What triggers did to other rows remains the application's edit."""
+
+    __slots__ = ("_keys", "_names", "_texts", "table")
+
+    def __init__(self, table: int, names: list[str], texts: list[list[str]]) -> None:
+        self.table, self._names, self._texts = table, names, texts
+        self._keys: set[Any] | None = None  # parsed at the first row, because the table's layout may follow the mark
+
+    def covers(self, layout: _Layout, data: dict[str, Any]) -> bool:
+        """Whether a row has one of the keys, or does not show its key."""
+        if self._keys is None:
+            self._keys = self._parse_keys(layout)
+        try:
+            if len(self._names) == 1:
+                return _comparable(data[self._names[0]]) in self._keys
+            return tuple([_comparable(data[name]) for name in self._names]) in self._keys
+        except KeyError:
+            return True
+
+    def _parse_keys(self, layout: _Layout) -> set[Any]:
+        parsers = dict(layout.columns)
+        columns = [
+            [_comparable(values.parse(parser, text)) for text in texts]
+            for parser, texts in zip(map(parsers.get, self._names), zip(*self._texts, strict=False), strict=False)
+        ]
+        return set(columns[0] if len(columns) == 1 else zip(*columns, strict=True))
+
+
+def _comparable(value: Any) -> Any:
+    """A hashable form of a key's part, which is equal only for values that also print alike."""
+    return value if type(value) is int or type(value) is str else (repr(value),)
+
+
+@dataclass(slots=True)
+class _Transaction:
+    id: str = ""
+    time: float = 0
+    version: int = 0  # of its latest change
+    version_max: int = 0
+    mark: _Mark | None = None
+
+
+def reference_read_tuple(message: bytes, at: int, columns: values.Columns) -> tuple[dict[str, Any], int]:
     """The row at an offset, and where it ends.  An unchanged TOAST value is left out."""
     data: dict[str, Any] = {}
     at += 2
     for name, parser in columns:
+        _require(message, at + 1)
         kind = message[at]
+        at += 1
         if kind == TEXT:
-            start = at + 5
-            at = start + _uint32(message, at + 1)[0]
-            text = message[start:at].decode()
-            try:  # values.parse, inline: this loop is most of the cost of a change
-                data[name] = text if parser is None else parser(text)
-            except ValueError:
-                data[name] = text
-        else:
-            at += 1
-            if kind == NULL:
-                data[name] = None
+            start = at + 4
+            at = start + int.from_bytes(message[at:start])
+            _require(message, at)
+            data[name] = values.parse(parser, message[start:at].decode())
+        elif kind == NULL:
+            data[name] = None
+    _require(message, at)
     return data, at
+
+
+def _require(message: bytes, size: int) -> None:
+    if len(message) < size:
+        raise ValueError("A row in the replication stream is cut off")
+
+
+read_tuple = compiled.native.read_tuple if compiled.AVAILABLE else reference_read_tuple
+simple_change = compiled.native.simple_change if compiled.AVAILABLE else None
 
 
 def _string(message: bytes, at: int) -> tuple[str, int]:
@@ -75,21 +127,24 @@ class Decoder:
         self.lacked_column = False  # a table had no column of a mapped name, so edits of it were missed
         self._slot, self._offset, self._parser = slot, lsn_offset, parser
         self._layouts: dict[int, _Layout] = {}
-        self._time, self._version, self._version_max = 0.0, 0, 0
-        self._own: tuple[int, list[str], list[list[str]]] | None = None  # table, key columns, keys
-        self._own_keys: set[str] | None = None
+        self._transaction = _Transaction()
 
     def feed(self, message: bytes) -> None:
+        if simple_change is not None:
+            event = simple_change(message, self._layouts, self._transaction, Event)
+            if event is not None:
+                self.events.append(event)
+                return
         kind = message[0]
-        if kind in OPERATIONS:
-            self._change(kind, message)
-        elif kind == BEGIN:
-            commit, microseconds = _begin(message, 1)
-            self.lsn, self.in_transaction, self._own = max(self.lsn, commit), True, None
-            self._time, self._version = EPOCH + microseconds / 1e6, version_at(commit, self._offset)
-            self._version_max = self._version + NUMBER_MAX
+        if kind == BEGIN:
+            commit, microseconds, number = _begin(message, 1)
+            self.lsn, self.in_transaction = max(self.lsn, commit), True
+            version = version_at(commit, self._offset)
+            self._transaction = _Transaction(str(number), EPOCH + microseconds / 1e6, version, version + NUMBER_MAX)
         elif kind == COMMIT:
             self.lsn, self.in_transaction = max(self.lsn, _uint64(message, 10)[0]), False
+        elif kind in OPERATIONS:
+            self._change(kind, message)
         elif kind == RELATION:
             self._relation(message)
         elif kind == MESSAGE:
@@ -102,42 +157,34 @@ class Decoder:
         layout = self._layouts.get(oid)
         if layout is None or (layout.source.outbox and kind != INSERT):
             return
-        source, previous = layout.source, None
-        data, end = _tuple(message, 6, layout.columns)
+        source, transaction, previous = layout.source, self._transaction, None
+        data, end = read_tuple(message, 6, layout.columns)
         if message[5] != NEW:
             old = {name: data[name] for name in layout.identity if name in data} if message[5] == KEY_ONLY else data
-            data = old if kind == DELETE else {**old, **_tuple(message, end + 1, layout.columns)[0]}
+            data = old if kind == DELETE else {**old, **read_tuple(message, end + 1, layout.columns)[0]}
             if any(name in old and old[name] != data[name] for name in source.keys):
                 previous = {name: old[name] for name in source.keys if name in old}
-        event = Event(source.resource, data, kind == DELETE, "", self._time)
-        if self._version < self._version_max:
-            self._version += 1
+        event = Event(source.resource, data, kind == DELETE, "", transaction.time)
+        if transaction.version < transaction.version_max:
+            transaction.version += 1
         else:
             event.current = True
-        event.version, event.type = self._version, OPERATIONS[kind]
+        event.version, event.type, event.transaction = transaction.version, OPERATIONS[kind], transaction.id
         if previous:
             event.previous = previous
             if len(data) < len(layout.columns):
                 self.moved.append((source, event))
-        if self._own is not None and self._own[0] == oid:
-            event.own = self._is_own(layout, data, *self._own[1:])
+        if transaction.mark is not None and transaction.mark.table == oid:
+            event.own = transaction.mark.covers(layout, data)
         self.events.append(event if source.plain else source.complete(event))
-
-    def _is_own(self, layout: _Layout, data: dict[str, Any], names: list[str], keys: list[list[str]]) -> bool:
-        """What triggers did to other rows in the hub's transaction remains the application's edit."""
-        if self._own_keys is None:
-            parsers = [dict(layout.columns).get(name) for name in names]
-            self._own_keys = {repr(list(map(values.parse, parsers, key))) for key in keys}
-        return any(name not in data for name in names) or repr([data[name] for name in names]) in self._own_keys
 
     def _mark(self, message: bytes) -> None:
         prefix, at = _string(message, 10)
         if prefix == f"{MARK}:{self._slot}":
             try:
-                oid, names, keys = json.loads(message[at + 4 :])
-            except (ValueError, TypeError):  # any role can emit a message
+                self._transaction.mark = _Mark(*_parse_mark(message[at + 4 :]))
+            except ValueError:  # any role can emit a message
                 return
-            self._own, self._own_keys = (oid, names, keys), None
 
     def _relation(self, message: bytes) -> None:
         (oid,) = _uint32(message, 1)
@@ -158,6 +205,7 @@ class Decoder:
         self.lacked_column |= not source.replicated <= {name for name, _ in layout.columns}
 
     def _truncate(self, message: bytes) -> None:
+        transaction = self._transaction
         for (oid,) in struct.iter_unpack(">I", message[6:]):
             if (layout := self._layouts.get(oid)) and not layout.source.outbox:
                 resource = layout.source.resource
@@ -165,5 +213,7 @@ class Decoder:
                     f"The table {resource} was truncated. TRUNCATE does not say which rows it removed, so their "
                     "records remain. Run `crdtsync hub reconcile --fix`."
                 )
-                name = f"{resource}:truncate:{self._version}"
-                self.events.append(Event(resource, {}, id=name, time=self._time, type="truncate", error=error))
+                name = f"{resource}:truncate:{transaction.version}"
+                event = Event(resource, {}, id=name, time=transaction.time, type="truncate", error=error)
+                event.transaction = transaction.id
+                self.events.append(event)

@@ -139,7 +139,7 @@ class Replication:
         types = ", ".join(f"{quote(name)} {table.columns[name].type}" for name in key)
         wanted = f"json_to_record({self.db.literal(values.dumps(key).decode())}) wanted ({types})"
         rows = self.db.query(f"SELECT {quoted(table.columns)} FROM {table.rows} NATURAL JOIN {wanted}", as_text=True)
-        return table.record(rows[0]) if rows else {}
+        return values.parse_row(table.parsers, rows[0]) if rows else {}
 
     def _page(self, *, rescan: bool) -> Page:
         decoder = self.decoder

@@ -7,11 +7,12 @@ follows every earlier commit and precedes every later one.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Relation
 from crdtsync.hub.connectors.postgres.settings import Options
 from crdtsync.hub.spec import Flow
@@ -52,6 +53,8 @@ class Source:
             event.deleted = event.type in outbox.delete_types
         return event
 
-    def read(self, texts: Sequence[Any], version: int) -> Event:
-        """The event for a row that a query returned."""
-        return self.complete(Event(self.resource, self.table.record(texts), version=version, current=True))
+    def read(self, rows: Iterable[Sequence[Any]], version: int, *, own: bool = False) -> list[Event]:
+        """The events for rows that a query returned as text."""
+        resource, columns, parse_row = self.resource, self.table.parsers, values.parse_row
+        events = [Event(resource, parse_row(columns, texts), False, "", None, version, True, own) for texts in rows]
+        return events if self.plain else [self.complete(event) for event in events]

@@ -73,7 +73,7 @@ def scan(db: Database, flow: Flow, flows: Sequence[Flow], position: Any) -> Iter
     order_by = f"ORDER BY {quoted(order)}" if order else ""
 
     def events(rows: list[Any], lsn: int) -> list[Event]:
-        found = [source.read(row, version_at(lsn, db.settings.lsn_offset)) for row in rows]
+        found = source.read(rows, version_at(lsn, db.settings.lsn_offset))
         for event in found if source.outbox else ():
             event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
         return found

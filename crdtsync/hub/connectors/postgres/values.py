@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
@@ -16,17 +16,19 @@ from uuid import UUID
 
 import msgspec
 
-from crdtsync.hub import jsontext
+from crdtsync.hub import compiled, jsontext
 
 Parser = Callable[[str], Any]  # raises ValueError for what must stay text
+Columns = list[tuple[str, Parser | None]]  # the name and the parser of each; text has no parser
 
 INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
 ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|([{}]|[^{},]+)', re.DOTALL)
 ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
-def _numeric(text: str) -> Decimal | str:
-    return text if text[-1] > "9" else Decimal(text)  # NaN and Infinity
+def parse_numeric(text: str) -> Decimal | str:
+    """NaN and Infinity stay text."""
+    return text if not text or text[-1] > "9" else Decimal(text)
 
 
 def _interval(text: str) -> timedelta | str:
@@ -47,8 +49,8 @@ PARSERS: dict[int, Parser] = {  # by the type's OID
     **dict.fromkeys((1083, 1266), time.fromisoformat),
     **dict.fromkeys((1114, 1184), datetime.fromisoformat),
     1186: _interval,
-    1700: _numeric,
-    2950: UUID,
+    1700: compiled.native.parse_numeric if compiled.AVAILABLE else parse_numeric,
+    2950: compiled.native.parse_uuid if compiled.AVAILABLE else UUID,
 }
 
 
@@ -57,6 +59,14 @@ def parse(parser: Parser | None, text: str | None) -> Any:
         return text if parser is None or text is None else parser(text)
     except ValueError:
         return text
+
+
+def reference_parse_row(columns: Columns, texts: Sequence[str | None]) -> dict[str, Any]:
+    """A row from the text of each column."""
+    return {name: parse(parser, text) for (name, parser), text in zip(columns, texts, strict=True)}
+
+
+parse_row = compiled.native.parse_row if compiled.AVAILABLE else reference_parse_row
 
 
 def array_of(element: Parser | None) -> Parser:

@@ -1,13 +1,15 @@
 """Writes a batch in one transaction, with one statement for each set of columns.
 
-Rows travel as JSON, which the server converts to the columns' types.  If it refuses a batch, the halves are tried on
-their own, down to the rows at fault.  Unlike savepoints, that also finds the rows that fail a deferred constraint.
+If the server refuses a batch, the halves are tried on their own, down to the rows at fault.  Unlike savepoints, that
+also finds the rows that fail a deferred constraint.
+
+A table is *simple* if it has a unique index on the flow's key and nothing reacts to a write (`Relation.reactive`).
+There, rows that look new are looked up before they are updated, and RETURNING shows rows as they will be committed.
 """
 
 from __future__ import annotations
 
 import time
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any
@@ -18,16 +20,27 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.database import Database, Transaction
 from crdtsync.hub.connectors.postgres.pgoutput import MARK
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
+from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.spec import Flow
 
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
 REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
+# Find a batch's keys in the index and join them by hash, whatever the statistics say.  With those of a smaller or empty
+# table, the planner reads all of it for each batch, or compares every row with every key.
+BY_INDEX = "SET LOCAL enable_seqscan = off; SET LOCAL enable_nestloop = off; SET LOCAL jit = off"
+OK = Result()
+NO_COLUMNS: dict[str, Any] = {}
 
-Rows = dict[int, dict[str, Any]]  # columns other than the key, by the write's index in the batch
+Stored = dict[int, Sequence[Any]]  # the text of all columns, by the write's index in the batch
+
+
+def _by_index(numbered: list[Any]) -> Stored:
+    """Rows of text whose first column is `v.n`."""
+    return {int(row[0]): row[1:] for row in numbered}
 
 
 class Writer:
@@ -39,17 +52,30 @@ class Writer:
         self.writes: Sequence[Write] = ()
         self.history = flow.options.mode == "history"
         sql.require_columns(flow, self.table.columns, flow.options.history_columns if self.history else ())
+        unique = any(index.unique and set(index.columns) == set(self.keys) for index in self.table.indexes)
+        self.simple = unique and not self.table.reactive
+        self.by_index = self.simple and len(self.keys) == 1 and self.table.columns[self.keys[0]].scalar
+        # Only a table that the hub also reads needs the stored forms of its rows.
+        self.reads_back = any(other.inbound and other.resource == flow.resource for other in flows)
+        self.all_columns = ", ".join(f"t.{quote(name)}" for name in self.table.columns)
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         self.writes = writes
-        reasons = [sql.unknown_column(self.flow, write, self.table.columns) for write in writes]
-        results = self._attempt([index for index, reason in enumerate(reasons) if not reason])
-        return [results.get(i) or Result("rejected" if reason else "ok", reason) for i, reason in enumerate(reasons)]
+        results = self._misfits()
+        results |= self._attempt([index for index in range(len(writes)) if index not in results])
+        return [results.get(index, OK) for index in range(len(writes))]
+
+    def _misfits(self) -> dict[int, Result]:
+        """The rejections of the writes that have a column which the table lacks."""
+        if set().union(*[write.data for write in self.writes]) <= self.table.columns.keys():
+            return {}
+        reasons = (sql.unknown_column(self.flow, write, self.table.columns) for write in self.writes)
+        return {index: Result("rejected", reason) for index, reason in enumerate(reasons) if reason}
 
     def _attempt(self, batch: list[int], *, again: bool = True) -> dict[int, Result]:
         try:
-            with self.db.connection:  # a transaction, even in autocommit mode
-                return self._history(batch) if self.history else self._upsert(batch)
+            with Transaction(self.db) as transaction:
+                return self._history(transaction, batch) if self.history else self._upsert(transaction, batch)
         except psycopg2.Error as error:
             if not (error.pgcode or "").startswith(REFUSALS):
                 raise
@@ -63,79 +89,119 @@ class Writer:
             return {batch[0]: Result("rejected", f"PostgreSQL refused the row: {reason}.")}
         return self._attempt(batch[: len(batch) // 2]) | self._attempt(batch[len(batch) // 2 :])
 
-    def _groups(self, rows: Rows) -> Iterator[tuple[dict[str, str], str]]:
-        """For each set of columns, a relation `v` of its rows, and the expression in `v` for each column.
+    def _row_sets(self, rows: Rows) -> Iterator[RowSet]:
+        return row_sets(self.db, self.table, self.keys, self.writes, rows)
 
-        `v.n` is the index of the write.  The key's columns come first.
-        """
-        columns, groups = self.table.columns, defaultdict[tuple[str, ...], list[int]](list)
-        for index, row in rows.items():
-            groups[tuple(sorted(row))].append(index)
-        for given, batch in groups.items():
-            names = [*self.keys, *(name for name in given if name not in self.keys and not columns[name].generated)]
-            fields = [(f"c{number}", name, columns[name].parser) for number, name in enumerate(names)]
-            merged = ((index, rows[index] | self.writes[index].key_data) for index in batch)
-            records = [{"n": i, **{f: values.json_input(row[name], p) for f, name, p in fields}} for i, row in merged]
-            types = ", ".join(f"{field} {columns[name].type}" for field, name, _ in fields)
-            relation = f"json_to_recordset({self.db.literal(values.dumps(records).decode())}) v (n int, {types})"
-            yield {name: f"v.{field}" for field, name, _ in fields}, relation
+    def _keys_of(self, batch: Iterable[int]) -> Iterator[RowSet]:
+        """A row set with only the keys, unless there are none."""
+        return self._row_sets(dict.fromkeys(batch, NO_COLUMNS))
 
-    def _keys_of(self, batch: Iterable[int]) -> Iterator[str]:
-        """The relation `v` with only the keys, unless there are none."""
-        return (relation for _, relation in self._groups({index: {} for index in batch}))
+    def _joined(self, rows: RowSet) -> str:
+        """The condition that pairs the table `t` with a row set."""
+        if self.by_index and rows.key_array:
+            return f"{self.same_key} AND t.{quote(self.keys[0])} = ANY ({rows.key_array})"
+        return self.same_key
 
-    def _delete(self, batch: Iterable[int]) -> None:
-        for relation in self._keys_of(batch):
-            self.db.query(f"DELETE FROM {self.table.rows} t USING {relation} WHERE {self.same_key}")
-
-    def _insert(self, row: dict[str, str], rest: str) -> None:
+    def _insertion(self, row: dict[str, str], rest: str) -> str:
         into = f"{self.table.sql} ({quoted(row)}) OVERRIDING SYSTEM VALUE"
-        self.db.query(f"INSERT INTO {into} SELECT {', '.join(row.values())} FROM {rest}")
+        return f"INSERT INTO {into} SELECT {', '.join(row.values())} FROM {rest}"
 
-    def _upsert(self, batch: list[int]) -> dict[int, Result]:
-        db, table, writes = self.db, self.table, self.writes
+    def _delete(self, transaction: Transaction, batch: Iterable[int]) -> None:
+        for rows in self._keys_of(batch):
+            if rows.key_array:
+                where = f"WHERE t.{quote(self.keys[0])} = ANY ({rows.key_array})"
+            else:
+                where = f"USING {rows.relation} WHERE {self.same_key}"
+            transaction.add(f"DELETE FROM {self.table.rows} t {where}")
+
+    def _upsert(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+        writes = self.writes
         if self.slot:
-            keys = [[writes[index].key_data[name] for name in self.keys] for index in batch]
-            mark = values.dumps([table.oid, self.keys, keys]).decode()
-            db.query("SELECT pg_logical_emit_message(true, %s, %s::text)", f"{MARK}:{self.slot}", mark)
-        self._delete(index for index in batch if writes[index].deleted)
+            self._mark(transaction, batch)
+        self._delete(transaction, [index for index in batch if writes[index].deleted])
         live = [index for index in batch if not writes[index].deleted]
-        absent = set(live)
-        for row, relation in self._groups({index: writes[index].changed for index in live}):
-            if assignments := ", ".join(f"{quote(name)} = {v}" for name, v in row.items() if name not in self.keys):
-                update = f"UPDATE {table.rows} t SET {assignments} FROM {relation} WHERE {self.same_key} RETURNING v.n"
-                absent -= {index for (index,) in db.query(update)}
-        for row, relation in self._groups({i: writes[i].data for i in live if i in absent and self.flow.creates}):
-            self._insert(row, f"{relation} WHERE NOT EXISTS (SELECT FROM {table.rows} t WHERE {self.same_key})")
-        return self._stored(live)
+        if live and self.by_index:
+            transaction.add(BY_INDEX)
+        stored: Stored = {}
+        new = self._new(transaction, live) if self.simple and self.flow.creates else set()
+        present = self._update(transaction, [index for index in live if index not in new], stored)
+        if self.flow.creates:
+            self._insert(transaction, [index for index in live if index not in present], new, stored)
+        return self._results(transaction, live, stored) if self.reads_back and live else {}
 
-    def _stored(self, batch: list[int]) -> dict[int, Result]:
+    def _mark(self, transaction: Transaction, batch: list[int]) -> None:
+        """Tell the stream which rows the hub writes in this transaction."""
+        columns = [[str(self.writes[index].key_data[name]) for index in batch] for name in self.keys]
+        mark = values.dumps([self.table.oid, self.keys, list(zip(*columns, strict=True))]).decode()
+        prefix, content = self.db.literal(f"{MARK}:{self.slot}"), self.db.literal(mark)
+        transaction.add(f"SELECT pg_logical_emit_message(true, {prefix}, {content}::text)")
+
+    def _new(self, transaction: Transaction, batch: list[int]) -> set[int]:
+        """The writes that change every field, as those of new records do, and whose keys the table lacks."""
+        writes = self.writes
+        whole = [index for index in batch if len(writes[index].changed) == len(writes[index].data)]
+        new = set(whole)
+        for rows in self._keys_of(whole):
+            found = transaction.query(
+                f"SELECT v.n FROM {rows.relation} JOIN {self.table.rows} t ON {self._joined(rows)}"
+            )
+            new.difference_update([index for (index,) in found])
+        return new
+
+    def _update(self, transaction: Transaction, batch: list[int], stored: Stored) -> set[int]:
+        """Update the changed columns, and return the writes that found their row."""
+        present: set[int] = set()
+        returns_rows = self.reads_back and self.simple
+        for rows in self._row_sets({index: self.writes[index].changed for index in batch}):
+            assignments = [f"{quote(name)} = {v}" for name, v in rows.columns.items() if name not in self.keys]
+            if not assignments:
+                continue
+            update = f"UPDATE {self.table.rows} t SET {', '.join(assignments)} FROM {rows.relation}"
+            update += f" WHERE {self._joined(rows)} RETURNING v.n"
+            if returns_rows:
+                stored |= _by_index(transaction.query(f"{update}, {self.all_columns}", as_text=True))
+                present.update(stored)
+            else:
+                present.update([index for (index,) in transaction.query(update)])
+        return present
+
+    def _insert(self, transaction: Transaction, batch: list[int], new: set[int], stored: Stored) -> None:
+        """Create the rows that are absent.  Those in `new` are known to be."""
+        for rows in self._row_sets({index: self.writes[index].data for index in batch}):
+            if not new.issuperset(rows.indexes):
+                absent = f"NOT EXISTS (SELECT FROM {self.table.rows} t WHERE {self._joined(rows)})"
+                transaction.add(self._insertion(rows.columns, f"{rows.relation} WHERE {absent}"))
+            elif self.reads_back:  # without a join or a filter, the rows are inserted and returned in order
+                insert = f"{self._insertion(rows.columns, rows.relation)} RETURNING {quoted(self.table.columns)}"
+                stored.update(zip(rows.indexes, transaction.query(insert, as_text=True), strict=True))
+            else:
+                transaction.add(self._insertion(rows.columns, rows.relation))
+
+    def _results(self, transaction: Transaction, batch: list[int], stored: Stored) -> dict[int, Result]:
         """The rows are locked, so the log's position is after every earlier change to them and before this commit."""
-        results = {}
-        for relation in self._keys_of(batch):
-            columns = ", ".join(f"t.{quote(name)}" for name in self.table.columns)
-            select = f"SELECT v.n, {columns} FROM {relation} JOIN {self.table.rows} t ON {self.same_key} FOR SHARE OF t"
-            rows = self.db.query(select, as_text=True)
-            version = version_at(self.db.lsn("insert"), self.db.settings.lsn_offset)
-            for index, *texts in rows:
-                event = self.source.read(texts, version)
-                event.own = True
-                results[int(index)] = Result(event=event)
-        return results
+        for rows in self._keys_of([index for index in batch if index not in stored]):
+            joined = f"{rows.relation} JOIN {self.table.rows} t ON {self._joined(rows)}"
+            select = f"SELECT v.n, {self.all_columns} FROM {joined} FOR SHARE OF t"
+            stored |= _by_index(transaction.query(select, as_text=True))
+        ((lsn,),) = transaction.query("SELECT pg_current_wal_insert_lsn() - '0/0'")
+        events = self.source.read(stored.values(), version_at(int(lsn), self.db.settings.lsn_offset), own=True)
+        return {index: Result("ok", "", event) for index, event in zip(stored, events, strict=True)}
 
-    def _history(self, batch: list[int]) -> dict[int, Result]:
-        db, table, writes, options = self.db, self.table, self.writes, self.flow.options
+    def _history(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+        table, writes, options = self.table, self.writes, self.flow.options
         start, end, current, version = options.history_columns
         t_start, t_end, t_current, t_version = (f"t.{quote(name)}" for name in options.history_columns)
-        db.query("SELECT pg_advisory_xact_lock(hashtext('crdtsync'), %s::oid::int4)", table.oid)  # against a second hub
-        self._delete(index for index in batch if writes[index].erase)
+        # The lock keeps a second hub out.
+        transaction.add(f"SELECT pg_advisory_xact_lock(hashtext('crdtsync'), {table.oid}::oid::int4)")
+        self._delete(transaction, (index for index in batch if writes[index].erase))
 
         def stamped(write: Write) -> dict[str, Any]:
             return {**write.data, start: datetime.fromtimestamp(write.time or time.time(), UTC), version: write.version}
 
         for deleted in (True, False):
             rows = {i: stamped(writes[i]) for i in batch if writes[i].deleted == deleted and not writes[i].erase}
-            for row, relation in self._groups(rows):
+            for row_set in self._row_sets(rows):
+                row, relation = row_set.columns, row_set.relation
                 periods = f"FROM {table.rows} t WHERE {self.same_key}"
                 is_new = f"NOT EXISTS (SELECT {periods} AND {t_version} >= {row[version]})"
                 mapped = [name for name in row if name not in (start, version)]
@@ -147,9 +213,9 @@ class Writer:
                 closing = f"{quote(end)} = {boundary}, {quote(current)} = false"
                 closing += f", {quote(version)} = {row[version]}" if deleted else ""
                 where = f"{self.same_key} AND {t_current} AND {t_version} < {row[version]} AND {differs}"
-                db.query(f"UPDATE {table.rows} t SET {closing} FROM {relation} WHERE {where}")
+                transaction.add(f"UPDATE {table.rows} t SET {closing} FROM {relation} WHERE {where}")
                 if not deleted:
                     opening = {start: f"coalesce((SELECT max({boundary}) {periods}), {row[start]})", current: "true"}
                     is_closed = f"NOT EXISTS (SELECT {periods} AND {t_current})"
-                    self._insert(row | opening, f"{relation} WHERE {is_new} AND {is_closed}")
+                    transaction.add(self._insertion(row | opening, f"{relation} WHERE {is_new} AND {is_closed}"))
         return {}
