@@ -276,7 +276,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.flow }} ({{ $labels.direction }}) keeps failing."
-          action: "crdtsync hub status shows the error. The hub keeps trying, and loses nothing meanwhile."
+          action: "crdtsync hub status shows the error. The hub keeps trying. Fix a source before its own retention ends."
           runbook: docs/guide/runbooks.md#crdtsynchubflowfails
 
       - alert: CrdtsyncHubFlowStale

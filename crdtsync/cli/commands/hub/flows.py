@@ -123,8 +123,9 @@ def _obstacle(store: State, flow: str, direction: str) -> str:
 def pause(store: State, output: str, name: str) -> None:
     """Pause a flow, or all flows of a system.
 
-    Nothing is lost: webhooks wait in the inbox, and changes in the store. The pause outlasts restarts. Pausing one
-    inbound flow stops reading for all flows of its system.
+    Outbound changes wait in the store. Webhooks wait in the inbox until it is full, and other events in their source
+    for as long as it keeps them. The pause outlasts restarts. Pausing one inbound flow stops reading for all flows of
+    its system.
     """
     from crdtsync.hub.operations import actions
 
