@@ -16,9 +16,9 @@ from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF, Py_INCREF, Py_XDECREF
 from cpython.unicode cimport PyUnicode_DATA, PyUnicode_DecodeUTF8, PyUnicode_GET_LENGTH
 from libc.errno cimport errno
-from libc.stdint cimport int64_t, uint32_t, uint64_t
-from libc.stdlib cimport free, malloc, qsort
-from libc.string cimport memchr, memcmp, memcpy, memset, strlen
+from libc.stdint cimport int32_t, int64_t, uint32_t, uint64_t
+from libc.stdlib cimport free, malloc, qsort, strtoll
+from libc.string cimport memchr, memcmp, memcpy, memset, strcmp, strlen
 from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
 from posix.unistd cimport fdatasync, pwrite
 
@@ -73,6 +73,7 @@ include "wal_tail.pxi"
 include "entries.pxi"
 include "blocks.pxi"
 include "table.pxi"
+include "extensions.pxi"
 include "values.pxi"
 include "state.pxi"
 include "names.pxi"

@@ -14,8 +14,8 @@ cdef class BatchState:
     cdef public object writer
     cdef public object bucket
     cdef public list operations
-    cdef public object bytes
-    cdef public object bytes_max
+    cdef public Py_ssize_t bytes
+    cdef public Py_ssize_t bytes_max
     cdef public bint open
     cdef public object scope
     cdef public unsigned long thread
@@ -23,31 +23,42 @@ cdef class BatchState:
     cdef Writer noted_by  # the writer that added an operation on the fast path
 
 
-cdef int note_operation(Writer writer, str name, verb, PlaceState place, argument) except -1:
-    """Add to the innermost batch like Batch.of and Batch.add, unless it has another bucket. False: not done."""
-    cdef object found = writer.batches.get()
-    cdef BatchState batch
-    cdef Py_ssize_t size = OPERATION_BYTES
-    cdef int fast_path
-    if not isinstance(found, BatchState):
+cdef int note_operation(Writer writer, str name, verb, PlaceState place, argument, Py_ssize_t size=-1) except -1:
+    """Add to the innermost batch like Batch.of and Batch.add, unless it has another bucket. False: not done.
+
+    `size`, if given, is what the operation counts towards the batch's limit.
+    """
+    cdef BatchState batch = innermost_batch(writer)
+    cdef int fast_path = writer.fast_path_of(verb)
+    cdef Py_ssize_t length = PyBytes_GET_SIZE(argument) if type(argument) is bytes else 0
+    cdef tuple operation
+    if batch is None or fast_path == SLOW_PATH or not batch.open or batch.writer is not writer.batch_owner:
         return False
-    batch, fast_path = <BatchState>found, verb.fast_path
-    if fast_path == SLOW_PATH or not batch.open or batch.writer is not writer.batch_owner:
-        return False
-    if batch.bucket is not None and batch.bucket != name:
+    if batch.bucket is not name and batch.bucket is not None and batch.bucket != name:
         return False
     if batch.thread != PyThread_get_thread_ident() or batch.scope() is None or batch.task is not task_of(batch):
         return False
-    if type(argument) is bytes:
-        size += PyBytes_GET_SIZE(argument)
-        if fast_path == BY_ELEMENT and PyBytes_GET_SIZE(place.prefix) + PyBytes_GET_SIZE(argument) > ELEMENT_KEY_MAX:
-            return False
-    total = batch.bytes + size
-    if total > batch.bytes_max:
+    if fast_path == BY_ELEMENT and PyBytes_GET_SIZE(place.prefix) + length > ELEMENT_KEY_MAX:
         return False
-    batch.operations.append((verb, place, argument))
-    batch.bytes, batch.bucket, batch.noted_by = total, name, writer
+    size = batch.bytes + (OPERATION_BYTES + length if size < 0 else size)
+    if size > batch.bytes_max:
+        return False
+    operation = (verb, place, argument)
+    PyObject_GC_UnTrack(<void*>operation)  # a batch has thousands, and none is part of a cycle
+    batch.operations.append(operation)
+    batch.bytes, batch.bucket, batch.noted_by = size, name, writer
     return True
+
+
+cdef inline BatchState innermost_batch(Writer writer):
+    """Return the context's current batch, which may belong to another node or thread; or None."""
+    cdef PyObject* found = NULL
+    PyContextVar_Get(writer.batches, NULL, &found)
+    if found == NULL:
+        return None
+    batch = <object>found
+    Py_DECREF(batch)
+    return <BatchState>batch if isinstance(batch, BatchState) else None
 
 
 cdef object task_of(BatchState batch):

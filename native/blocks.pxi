@@ -193,10 +193,7 @@ cdef Py_ssize_t items_merge(
 
 cdef inline size_t text_shared(BlockText x, BlockText y, size_t most) noexcept:
     """Return the length of the common prefix, which is known to be at most `most`."""
-    most = min(most, y.size)
-    while most and memcmp(x.data, y.data, most):
-        most -= 1
-    return most
+    return common_prefix(x.data, y.data, min(most, y.size))
 
 
 cdef list items_pack(const BlockItem* items, Py_ssize_t count, BlockText low, BlockText high, size_t size):

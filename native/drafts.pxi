@@ -3,6 +3,7 @@
 cdef enum:
     BY_ASSIGNMENT = 100  # special case for lwwregister.assign, which may write no row
     BY_FIELDS = 101  # the assignments of a flat record; see records.pxi
+    FEW_OPERATIONS = 8  # too few to be worth prefetching for
     VIEW_BYTES_MAX = 16 << 20  # packed keys that one draft holds; further keys take the slow path
 
 
@@ -58,6 +59,8 @@ cdef class Draft:
         cdef PlaceState place
         cdef bint done
         while first < len(operations) and self.bucket is not None:
+            if first % DICT_PROBES == 0 and len(operations) - first > FEW_OPERATIONS:
+                self.hint_registers(operations, first)
             verb, place, argument = <tuple?>operations[first]
             if verb is not last:
                 last, fast_path = verb, verb.fast_path
@@ -80,6 +83,21 @@ cdef class Draft:
                 break
             first += 1
         return first
+
+    cdef int hint_registers(self, list operations, Py_ssize_t first) except -1:
+        """Prefetch the memtable's entries for the top-level registers among the next operations."""
+        cdef Py_hash_t hashes[DICT_PROBES]
+        cdef unsigned char which[DICT_PROBES]
+        cdef const dict_entry* entries[DICT_PROBES]
+        cdef Py_ssize_t at, count = 0
+        cdef PlaceState place
+        for at in range(first, min(first + DICT_PROBES, len(operations))):
+            place = (<tuple?>operations[at])[1]
+            if place is not None and not place.levels and text_of(place.code)[0] == c"l":
+                hashes[count], which[count] = hash(place.prefix), <unsigned char>count
+                count += 1
+        dict_probe(<PyObject*>self.bucket.active.rows, hashes, which, count, entries)
+        return 0
 
     cdef int assign_fields(self, PlaceState place, bytes fields) except -1:
         """Assign a flat record's fields. False: only some are done, and repeating those will change nothing."""

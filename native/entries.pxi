@@ -2,6 +2,8 @@
 
 cdef enum:
     BLOCK_LEAST = 64  # initial capacity: this many entries of this many bytes each
+    SORT_ROUNDS = 4  # radix sorts by successive parts of the keys, after which a comparison sort does the rest
+    INSERTED_MAX = 16  # entries that an insertion sort handles, such as the fields of a record
 
 
 cdef struct Entry:
@@ -136,21 +138,47 @@ cdef inline int compared(const unsigned char* x, size_t x_size, const unsigned c
 
 cdef void sort_entries(Entry* entries, Py_ssize_t size, unsigned char* data) noexcept nogil:
     cdef Py_ssize_t number
+    for number in range(size):
+        entries[number].at += <size_t>data  # make it an address: the comparison function has no access to `data`
+    sort_range(entries, size, SORT_ROUNDS)
+    for number in range(size):
+        entries[number].at -= <size_t>data
+
+
+cdef void sort_range(Entry* entries, Py_ssize_t size, int rounds) noexcept nogil:
+    """Sort by the 8 bytes after the common prefix, and then each run of entries that share those bytes too."""
+    cdef Py_ssize_t number, first = 0
     cdef Entry* entry
-    cdef size_t shared = shared_by_all(entries, size, data)
+    cdef size_t shared = shared_by_all(entries, size)
     cdef bint sorted = True
     for number in range(size):
         entry = &entries[number]
-        entry.head = head_of(data + entry.at + shared, <Py_ssize_t>(entry.key - shared))
-        entry.at += <size_t>data  # make it an address: the comparison function has no access to `data`
+        entry.head = head_of(<const unsigned char*>entry.at + shared, <Py_ssize_t>(entry.key - shared))
         sorted = sorted and (number == 0 or by_entry(&entries[number - 1], entry) <= 0)
-    if not sorted:
-        if size < FEW or not sort_heads(entries, size):
-            qsort(entries, <size_t>size, sizeof(Entry), by_entry)
-        else:
-            sort_ties(entries, size, by_entry)
-    for number in range(size):
-        entries[number].at -= <size_t>data
+    if sorted:
+        return
+    if size <= INSERTED_MAX:
+        sort_by_insertion(entries, size)
+        return
+    if size < FEW or rounds == 0 or not sort_heads(entries, size):
+        qsort(entries, <size_t>size, sizeof(Entry), by_entry)
+        return
+    for number in range(1, size + 1):
+        if number == size or entries[number].head != entries[first].head:
+            if number - first > 1:
+                sort_range(entries + first, number - first, rounds - 1)
+            first = number
+
+
+cdef void sort_by_insertion(Entry* entries, Py_ssize_t size) noexcept nogil:
+    cdef Py_ssize_t number, at
+    cdef Entry entry
+    for number in range(1, size):
+        entry, at = entries[number], number
+        while at and by_entry(&entries[at - 1], &entry) > 0:
+            entries[at] = entries[at - 1]
+            at -= 1
+        entries[at] = entry
 
 
 cdef bint sort_heads(Entry* entries, Py_ssize_t size) noexcept nogil:
@@ -200,15 +228,24 @@ cdef void sort_ties(Entry* entries, Py_ssize_t size, Order order) noexcept nogil
             first = number
 
 
-cdef size_t shared_by_all(const Entry* entries, Py_ssize_t size, const unsigned char* data) noexcept nogil:
+cdef size_t shared_by_all(const Entry* entries, Py_ssize_t size) noexcept nogil:
     """Return the length of the prefix that all keys share."""
     cdef Py_ssize_t number
     cdef size_t shared = entries[0].key if size else 0
     for number in range(1, size):
         shared = min(shared, <size_t>entries[number].key)
-        while memcmp(data + entries[0].at, data + entries[number].at, shared):
-            shared -= 1
+        shared = common_prefix(<const unsigned char*>entries[0].at, <const unsigned char*>entries[number].at, shared)
     return shared
+
+
+cdef inline size_t common_prefix(const unsigned char* x, const unsigned char* y, size_t most) noexcept nogil:
+    """Return how many of the first `most` bytes are equal."""
+    cdef size_t at = 0
+    while at + 8 <= most and memcmp(x + at, y + at, 8) == 0:  # the compiler turns this into one comparison
+        at += 8
+    while at < most and x[at] == y[at]:
+        at += 1
+    return at
 
 
 cdef int by_entry(const void* x, const void* y) noexcept nogil:

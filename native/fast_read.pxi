@@ -65,6 +65,16 @@ def fast_item(method):
     return _update_wrapper(__getitem__, method)
 
 
+def maps_read(Writer writer not None, str bucket not None, list keys not None):
+    cdef list found = []
+    cdef bytes packed
+    for key in keys:
+        packed = read_key(writer, bucket, <str?>key)
+        value = DECLINED if packed is None else map_value(writer, rows_under(packed, <const unsigned char*>b"m", 1), 1)
+        found.append(None if value is DECLINED else value)
+    return found
+
+
 cdef object read_field(HandleState handle, field):
     """Return the value of a map's field, whatever its type; or INVISIBLE or DECLINED."""
     cdef bytes level = None if handle._hot is None else field_prefix(handle.place().prefix, field, NAME_MAX)
@@ -188,7 +198,7 @@ cdef object register_value(Writer writer, const unsigned char* image, Py_ssize_t
     parse_register(image, size, &row)
     if row.kind != LATEST:
         return DECLINED
-    return None if row.latest.deleted else unpacked_value(writer, row.latest.payload, row.latest.length)
+    return None if row.latest.deleted else unpacked_value(writer.load, row.latest.payload, row.latest.length)
 
 
 cdef object map_value(Writer writer, Rows rows, Py_ssize_t skip):
@@ -246,7 +256,7 @@ cdef object field_value(Writer writer, Rows rows, Py_ssize_t at):
     if code == 0:
         return INVISIBLE
     if code == c"l" and first.kind == LATEST:
-        return unpacked_value(writer, first.latest.payload, first.latest.length)
+        return unpacked_value(writer.load, first.latest.payload, first.latest.length)
     if code == c"m":
         return map_value(writer, live, at + 1)
     if (code == c"p" or code == c"g") and not gap:
@@ -268,30 +278,3 @@ cdef str field_name(const unsigned char* name, Py_ssize_t size):
     if PyUnicode_GET_LENGTH(text) == size:
         field_names[slot] = text
     return text
-
-
-cdef object unpacked_value(Writer writer, const unsigned char* data, Py_ssize_t size):
-    """Decode a payload like values.load, which is called for all but the most common types."""
-    cdef unsigned char lead = data[0] if size else 0xC1
-    cdef uint64_t bits
-    cdef double number
-    if 0xA0 <= lead <= 0xBF and size == 1 + (lead & 31):
-        return PyUnicode_DecodeUTF8(<const char*>data + 1, size - 1, NULL)
-    if lead == 0xD9 and size >= 2 and size == 2 + data[1]:
-        return PyUnicode_DecodeUTF8(<const char*>data + 2, size - 2, NULL)
-    if lead == 0xDA and size >= 3 and size == 3 + <Py_ssize_t>big(data + 1, 2):
-        return PyUnicode_DecodeUTF8(<const char*>data + 3, size - 3, NULL)
-    if size == 1:
-        if lead < 0x80 or lead >= 0xE0:
-            return <signed char>lead
-        if lead == 0xC0:
-            return None
-        if lead == 0xC2 or lead == 0xC3:
-            return lead == 0xC3
-    if 0xCC <= lead <= 0xCF and size == 1 + (1 << (lead - 0xCC)):
-        return big(data + 1, <int>size - 1)
-    if lead == 0xCB and size == 9:
-        bits = big(data + 1, 8)
-        memcpy(&number, &bits, 8)
-        return number
-    return writer.load(PyBytes_FromStringAndSize(<const char*>data, size))

@@ -341,12 +341,16 @@ cdef class Writer:
         Py_DECREF(<object>batch)
         return <object>batch is None
 
-    cpdef uint64_t write(self, str name, verb, PlaceState place, argument) except? 0:
-        cdef int fast_path
+    cdef inline int fast_path_of(self, verb) except -1:
+        if verb is RECORD_VERB:
+            return BY_FIELDS
         if verb is not self.verb:
             self.fast_path = verb.fast_path
             self.verb = verb
-        fast_path = self.fast_path
+        return self.fast_path
+
+    cpdef uint64_t write(self, str name, verb, PlaceState place, argument) except? 0:
+        cdef int fast_path = self.fast_path_of(verb)
         if fast_path == SLOW_PATH or self.forks != FORKS or self.lock.owned():
             return 0
         self.lock.enter()

@@ -7,6 +7,8 @@ cdef enum:
     FEED_SLOTS = 32768  # counters of the filter: 1,000 prefixes leave 97 % of them at zero
     FEED_LONG_KEY = 495
     FEED_FIELDS_MAX = 256  # field names that are shared between records
+    FEED_FEW_PREFIXES = 8  # so few are faster to compare with each of many rows than to look up
+    FEED_MANY_ROWS = 32
     FEED_HASH_START = 5381
 
 
@@ -39,16 +41,6 @@ cdef Py_ssize_t feed_head(bytes rowkey, bint records) except -1:
         at = end - data + 1
         if records or data[at] != 0x6D:
             return at + 1
-
-
-cdef object feed_value(const Latest* latest, load):
-    """Decode a payload. Strings of up to 255 bytes, the most common values, skip the general decoder."""
-    cdef const unsigned char* at = latest.payload
-    if latest.length >= 1 and at[0] == 0xA0 + latest.length - 1 and latest.length <= 32:
-        return PyUnicode_DecodeUTF8(<const char*>at + 1, latest.length - 1, NULL)
-    if latest.length >= 2 and at[0] == 0xD9 and at[1] == latest.length - 2:
-        return PyUnicode_DecodeUTF8(<const char*>at + 2, latest.length - 2, NULL)
-    return load(PyBytes_FromStringAndSize(<const char*>at, latest.length))
 
 
 cdef object feed_field(list fields, Py_ssize_t at, const unsigned char* field, Py_ssize_t length):
@@ -165,6 +157,14 @@ cdef class PrefixFilter:
 
     def matches(self, list rowkeys not None):
         cdef dict found = {}
+        cdef list matching
+        cdef bytes prefix
+        if PyDict_GET_SIZE(self.counts) <= FEED_FEW_PREFIXES and PyList_GET_SIZE(rowkeys) >= FEED_MANY_ROWS:
+            for prefix in list(self.counts):
+                matching = [key for key in rowkeys if feed_data(<bytes?>key)[0] and feed_starts(<bytes>key, prefix)]
+                if matching:
+                    found[prefix] = matching
+            return found
         for rowkey in rowkeys:
             self.match(<bytes?>rowkey, found)
         return found
@@ -253,7 +253,8 @@ cdef class PrefixFilter:
             if field[length] != 0 or field[length + 1] != 0x6C or memchr(field, 0, length) != NULL:
                 return None
             if not row.latest.deleted:
-                record[feed_field(fields, PyDict_Size(record), field, length)] = feed_value(&row.latest, load)
+                value = unpacked_value(load, row.latest.payload, row.latest.length)
+                record[feed_field(fields, PyDict_Size(record), field, length)] = value
             among = among or key == rowkey
             if row.latest.stamp > stamp or (row.latest.stamp == stamp and row.latest.actor > actor):
                 stamp, actor = row.latest.stamp, row.latest.actor

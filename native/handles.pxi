@@ -54,6 +54,7 @@ cdef class Places:
         place.levels = EMPTY
         place._actor = -1
         place._cell = b""
+        PyObject_GC_UnTrack(<void*>place)  # as in `place_inside`
         self.slots[slot] = place
         return place
 

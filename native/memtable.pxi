@@ -155,24 +155,30 @@ def layer_put(
     cdef list fresh = layer._fresh
     cdef PyObject* found
     cdef Py_ssize_t number, held, replaced = 0, count = PyList_GET_SIZE(keys)
-    cdef bytes key, image, old
+    cdef bytes key = None, image, old
+    cdef str name = None
+    cdef bint same_name, noted = False
     cdef bint cached = objects is not None and not objects.is_empty()
     if PyList_GET_SIZE(images) != count or PyList_GET_SIZE(before) != count:
         raise ValueError("lists differ in length")
     for number in range(count):
         if number % DICT_PROBES == 0:
             hint_rows(rows, keys, number, min(number + DICT_PROBES, count))
+        same_name = key is not None and has_name_of(keys[number], key)  # a record's rows are adjacent
         key = keys[number]
         image = images[number]
         old = before[number]
+        if not same_name:
+            name, noted = name_of(key) if cached else None, False
         if pending is not None or cached:
             found = PyDict_GetItemWithError(rows, key)
             if found != NULL:
                 old = <object>found
             if pending is not None:
                 PyDict_SetDefault(pending, key, old)
-        if old is None and objects is not None:
+        if old is None and objects is not None and not noted:
             objects.note_name(key)
+            noted = True
         held = PyDict_Size(rows)
         rows[key] = image
         if PyDict_Size(rows) != held:
@@ -185,8 +191,12 @@ def layer_put(
                 del rows[key]
                 raise
         if cached:
-            objects.installed(None, key, old, image)
+            objects.installed(name, key, old, image)
     return replaced
+
+
+cdef inline bint has_name_of(bytes rowkey, bytes other) noexcept:
+    return rowkey is not None and strcmp(PyBytes_AS_STRING(rowkey), PyBytes_AS_STRING(other)) == 0
 
 
 cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) except -1:

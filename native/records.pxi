@@ -159,21 +159,12 @@ cdef int write_flat(HandleState handle, record) except -1:
     cdef Writer writer = handle._hot
     cdef Py_ssize_t weight = 0
     cdef bytes fields = None if writer is None else packed_fields(handle._backend, handle.place(), record, &weight)
-    cdef BatchState batch
     if fields is None:
         return False
     if writer.unbatched():
         write_through(handle, [(RECORD_VERB, handle.place(), fields)])
         return True
-    found = writer.batches.get()
-    if not isinstance(found, BatchState):
-        return False
-    batch = <BatchState>found
-    total = batch.bytes + weight
-    if total > batch.bytes_max or not note_operation(writer, handle.bucket, RECORD_VERB, handle.place(), fields):
-        return False
-    batch.bytes = total
-    return True
+    return note_operation(writer, handle.bucket, RECORD_VERB, handle.place(), fields, weight)
 
 
 cdef int write_through(HandleState handle, list operations) except -1:

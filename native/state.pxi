@@ -29,6 +29,19 @@ cdef class LayerState:
     def log(self, dict log):
         self.logged, self.recent = log, None
 
+    def logged_between(self, uint64_t actor, uint64_t after, uint64_t until):
+        cdef dict found = {}, log = self.logged.get(actor)
+        cdef uint64_t seq
+        if log:
+            for seq in range(after + 1, until + 1):
+                if (rowkey := log.get(seq)) is not None:
+                    found[seq] = rowkey
+        if self.recent is not None and actor == self.recent_actor:
+            for seq in range(max(after + 1, self.recent_first), min(until + 1, self.recent_first + len(self.recent))):
+                if (rowkey := self.recent[seq - self.recent_first]) is not None:
+                    found[seq] = rowkey
+        return found
+
     cdef dict complete_log(self):
         cdef dict log
         cdef uint64_t seq = self.recent_first

@@ -12,6 +12,7 @@ def table_rows(uint32_t number, list rows not None, dict origin not None, change
     cdef Entries put = changes[0], log = changes[1], marks = changes[2], gone = changes[3], stale = changes[4]
     cdef Entries alive = changes[5]
     cdef long long more = 0, tombstones = 0, size = 0
+    cdef Py_ssize_t at
     cdef bytes rowkey, image, old
     cdef PyObject* found
     cdef Key key
@@ -22,9 +23,11 @@ def table_rows(uint32_t number, list rows not None, dict origin not None, change
     added.low = added.high = taken_away.low = taken_away.high = 0
     open_buffer(&hashed)
     try:
-        for rowkey, image in rows:
+        for at, (rowkey, image) in enumerate(rows):
             if rowkey is None:
                 raise TypeError("row key must be bytes")
+            if at % DICT_PROBES == 0 and PyDict_Size(origin):
+                hint_origins(origin, rows, at)
             found = PyDict_GetItemWithError(origin, rowkey) if PyDict_Size(origin) else NULL
             old = None if found == NULL else <object>found
             make_key(&key, number, rowkey, physical)
@@ -60,6 +63,47 @@ def table_rows(uint32_t number, list rows not None, dict origin not None, change
     added.high -= taken_away.high + (added.low < taken_away.low)
     added.low -= taken_away.low
     return more, tombstones, size, <object>added.high << 64 | <object>added.low
+
+
+def table_slices(dict rows not None, Py_ssize_t size):
+    cdef Py_ssize_t position = 0, count = 0, total = PyDict_GET_SIZE(rows)
+    while count < total:
+        if PyDict_GET_SIZE(rows) != total:
+            raise RuntimeError("dictionary changed size during iteration")
+        some = next_rows(rows, &position, max(size, 1))
+        if not some:
+            return
+        count += len(some)
+        yield some
+
+
+cdef list next_rows(dict rows, Py_ssize_t* position, Py_ssize_t most):
+    """Return the next items of a large dict. Their cache misses overlap, unlike those of its iterator."""
+    cdef PyObject* key
+    cdef PyObject* image
+    cdef Py_ssize_t ahead = position[0], at
+    cdef list found = []
+    for at in range(-DICT_PROBES, most):
+        if PyDict_Next(rows, &ahead, &key, &image):
+            hint_object(key)
+            hint_object(image)
+        if at >= 0:
+            if not PyDict_Next(rows, position, &key, &image):
+                break
+            found.append(row_pair(<object>key, <object>image))
+    return found
+
+
+cdef int hint_origins(dict origin, list rows, Py_ssize_t first) except -1:
+    """Prefetch the entries in `origin` of the next rows."""
+    cdef Py_hash_t hashes[DICT_PROBES]
+    cdef unsigned char which[DICT_PROBES]
+    cdef const dict_entry* entries[DICT_PROBES]
+    cdef Py_ssize_t at, count = min(<Py_ssize_t>DICT_PROBES, PyList_GET_SIZE(rows) - first)
+    for at in range(count):
+        hashes[at], which[at] = hash(rows[first + at][0]), <unsigned char>at
+    dict_probe(<PyObject*>origin, hashes, which, count, entries)
+    return 0
 
 
 cdef struct Key:

@@ -1,4 +1,4 @@
-# Canonical encoding of scalars. Contract: crdtsync/kernels/pure/values.py.
+# Canonical encoding and decoding of scalars. Contract: crdtsync/kernels/pure/values.py.
 
 
 def value_pack(value, Py_ssize_t most):
@@ -30,7 +30,8 @@ cdef bytes packed_value(object value, Py_ssize_t most):
         head[0] = 0xC0 if value is None else 0xC3 if value is True else 0xC2
         width = 1
     else:
-        return None
+        packed = packed_extension(value)
+        return None if packed is None or PyBytes_GET_SIZE(packed) > most else packed
     if width == 0 or size > most - width:
         return None
     packed = PyBytes_FromStringAndSize(NULL, width + size)
@@ -98,3 +99,52 @@ cdef inline int put_lead(unsigned char* head, unsigned char lead, uint64_t value
         head[at] = value & 0xFF
         value >>= 8
     return 1 + width
+
+
+def registers_read(list images not None, load):
+    cdef list values = []
+    cdef bytes image
+    cdef Image row
+    for image in images:
+        if image is None:
+            values.append(None)
+            continue
+        parse_kind_of(image, LATEST, &row)
+        values.append(None if row.latest.deleted else unpacked_value(load, row.latest.payload, row.latest.length))
+    return values
+
+
+cdef object unpacked_value(load, const unsigned char* data, Py_ssize_t size):
+    """Decode a payload like values.load, which is called for all but the most common types."""
+    cdef unsigned char lead = data[0] if size else 0xC1
+    cdef uint64_t bits
+    cdef double number
+    if 0xA0 <= lead <= 0xBF and size == 1 + (lead & 31):
+        return PyUnicode_DecodeUTF8(<const char*>data + 1, size - 1, NULL)
+    if lead == 0xD9 and size >= 2 and size == 2 + data[1]:
+        return PyUnicode_DecodeUTF8(<const char*>data + 2, size - 2, NULL)
+    if lead == 0xDA and size >= 3 and size == 3 + <Py_ssize_t>big(data + 1, 2):
+        return PyUnicode_DecodeUTF8(<const char*>data + 3, size - 3, NULL)
+    if size == 1:
+        if lead < 0x80 or lead >= 0xE0:
+            return <signed char>lead
+        if lead == 0xC0:
+            return None
+        if lead == 0xC2 or lead == 0xC3:
+            return lead == 0xC3
+    if 0xCC <= lead <= 0xCF and size == 1 + (1 << (lead - 0xCC)):
+        return big(data + 1, <int>size - 1)
+    if lead == 0xCB and size == 9:
+        bits = big(data + 1, 8)
+        memcpy(&number, &bits, 8)
+        return number
+    if lead == 0xC4 and size >= 2 and size == 2 + data[1]:
+        return PyBytes_FromStringAndSize(<const char*>data + 2, size - 2)
+    if lead == 0xC5 and size >= 3 and size == 3 + <Py_ssize_t>big(data + 1, 2):
+        return PyBytes_FromStringAndSize(<const char*>data + 3, size - 3)
+    value = None
+    if 0xD4 <= lead <= 0xD8 and size == 2 + (1 << (lead - 0xD4)):
+        value = unpacked_extension(data[1], data + 2, size - 2)
+    elif lead == 0xC7 and size >= 3 and size == 3 + data[1]:
+        value = unpacked_extension(data[2], data + 3, size - 3)
+    return value if value is not None else load(PyBytes_FromStringAndSize(<const char*>data, size))

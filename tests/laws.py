@@ -21,7 +21,8 @@ STATEFUL |= {name for name in kernels.__all__ if name.startswith("fast_")}  # de
 STATEFUL |= {"tree_walk"}  # reads a file: test_quick_verify.py
 STATEFUL |= {"write_batch", "write_zeros"}  # test_small_batches.py, test_group_commit.py
 STATEFUL |= {"block_head", "blocks_merge"}  # test_blocks.py
-STATEFUL |= {"entries_pack", "entries_unpack"}  # test_table.py
+STATEFUL |= {"entries_pack", "entries_unpack", "table_slices"}  # test_table.py
+STATEFUL |= {"maps_read", "registers_read"}  # test_fast_paths.py, test_extensions.py
 BULK = {
     "cells_gather",
     "cells_step",

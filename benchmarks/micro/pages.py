@@ -15,7 +15,7 @@ import argparse
 import tempfile
 import threading
 import time
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -57,7 +57,7 @@ class Run:
         self.bucket = self.node.bucket("shop")
         self.bulk = bulk
         self.phase = "insert"
-        self.spent: Counter[tuple[str, str]] = Counter()
+        self.spent: dict[tuple[str, str], float] = defaultdict(float)
         self.consumers = [
             self.bucket.consumer("edits", "item:", records=True),
             self.bucket.consumer("first", "~hub/e/item/", values=False),
@@ -66,7 +66,6 @@ class Run:
         self.threads = [threading.Thread(target=self.consume, args=(each,)) for each in self.consumers]
         self.reader = ThreadPoolExecutor(1)
         self.batches = 0
-        self.reported = 0  # changes that reached a consumer before it was told to ignore them
         for thread in self.threads:
             thread.start()
 
@@ -79,7 +78,8 @@ class Run:
     def consume(self, consumer: Any) -> None:
         while not consumer.closed:
             with self.timed("consumers"):
-                self.reported += len(consumer.next() or ())
+                if consumer.next() is not None:
+                    consumer.commit()
 
     def page(self, records: Records) -> None:
         bucket, names = self.bucket, list(records)
@@ -103,7 +103,7 @@ class Run:
         self.batches += 1
         states = [f"{self.batches} {key}".encode().ljust(STATE_BYTES) for key in keys]
         with self.timed(part):
-            with bucket.batch() as batch:
+            with bucket.batch(ignored_by=self.consumers):
                 if self.bulk:
                     bucket.set_many(keys, states)
                     bucket.update_many(records)
@@ -115,8 +115,6 @@ class Run:
                 if records:
                     bucket.lwwregister(f"~hub/j/{self.batches}").set(bytes(JOURNAL_BYTES))
                 bucket.lwwregister("~hub/position").set(self.batches)
-            for consumer in self.consumers:
-                consumer.ignore(batch)
             if records:
                 self.node.sync()
 

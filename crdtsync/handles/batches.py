@@ -17,6 +17,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from contextvars import ContextVar, Token
+from functools import partial
 from threading import get_ident
 from types import TracebackType
 from typing import Any, Protocol
@@ -177,6 +178,8 @@ CURRENT: ContextVar[Batch | None] = ContextVar("crdtsync_batch", default=None)
 class BatchScope:
     """The single-use context manager that `batch()` returns. After the block it holds the batch's outcome."""
 
+    _apply: Callable[..., BatchResult] | None = None  # replaces the writer's `apply_batch`
+
     def __init__(self, writer: BatchWriter, bucket: str | None, sync: bool, request_id: str | None = None) -> None:
         """Raises InvalidKey for an invalid request id."""
         self._writer, self._bucket, self._sync, self._request_id = writer, bucket, sync, request_id
@@ -254,7 +257,7 @@ class BatchScope:
         batch = self.leave(failed)
         if batch is None:
             return False
-        retry_insufficient(batch.apply_batch, batch.timeout)
+        retry_insufficient(partial(batch.apply_batch, self._apply), batch.timeout)
         return batch.sync and not batch.empty
 
     def leave(self, failed: bool) -> Batch | None:

@@ -78,7 +78,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.digest import rows_digest
     from crdtsync.kernels.pure.drafts import Draft
     from crdtsync.kernels.pure.entries import Entries
-    from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value
+    from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value, maps_read
     from crdtsync.kernels.pure.fast_write import GCounterBase, PNCounterBase, Signal, Writer, wall_ms
     from crdtsync.kernels.pure.feed import PrefixFilter
     from crdtsync.kernels.pure.handles import Handles, Places, fast_handle, fast_set
@@ -121,9 +121,10 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         row_read,
         table_read,
         table_rows,
+        table_slices,
     )
     from crdtsync.kernels.pure.tokens import token_unwrap, token_wrap
-    from crdtsync.kernels.pure.values import value_pack
+    from crdtsync.kernels.pure.values import registers_read, value_pack
     from crdtsync.kernels.pure.varint import varint_decode, varint_encode
     from crdtsync.kernels.pure.vectors import vector_covers, vector_join, vector_missing
     from crdtsync.kernels.pure.wal_tail import WalTail, write_zeros
@@ -183,6 +184,7 @@ else:
         layer_rows,
         listings_merge,
         log_read,
+        maps_read,
         name_prefix,
         operations_read,
         pairs_pack,
@@ -194,6 +196,7 @@ else:
         presence_add,
         presence_remove,
         presences_add,
+        registers_read,
         row_cell,
         row_cell_value,
         row_conflict,
@@ -221,6 +224,7 @@ else:
         singles_gather,
         table_read,
         table_rows,
+        table_slices,
         texts_check,
         texts_pack,
         token_unwrap,
@@ -323,6 +327,7 @@ __all__ = [
     "layer_rows",
     "listings_merge",
     "log_read",
+    "maps_read",
     "name_prefix",
     "operations_read",
     "pairs_pack",
@@ -334,6 +339,7 @@ __all__ = [
     "presence_add",
     "presence_remove",
     "presences_add",
+    "registers_read",
     "row_cell",
     "row_cell_value",
     "row_conflict",
@@ -361,6 +367,7 @@ __all__ = [
     "singles_gather",
     "table_read",
     "table_rows",
+    "table_slices",
     "texts_check",
     "texts_pack",
     "token_unwrap",

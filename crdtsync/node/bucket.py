@@ -7,7 +7,7 @@ may not be returned; all others are returned once, in order.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, groupby
 from typing import TYPE_CHECKING, Any
 
@@ -20,10 +20,11 @@ from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_item
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.records import FAST
 from crdtsync.handles.removal import remove_in_steps
-from crdtsync.kernels import Handles, row_dead
+from crdtsync.kernels import Handles, maps_read, row_dead
 from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
 from crdtsync.node.consumers import Consumer
+from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.watcher import Watcher, start_watcher
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
     from crdtsync.storage.txn import Txn as StoreTxn
+
+MAPS_AT_ONCE = 256  # maps read per kernel call, during which the GIL is held: about a millisecond
 
 
 class Bucket(TypedAccessors, BulkCalls):
@@ -161,8 +164,12 @@ class Bucket(TypedAccessors, BulkCalls):
         expiring = self._runner.expiring()
         return bool(expiring) and any(key in expiring for key in keys.tolist())
 
-    def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
+    def batch(
+        self, *, sync: bool = False, request_id: str | None = None, ignored_by: Iterable[Consumer] = ()
+    ) -> BatchScope:
         """Return a context manager that applies all writes inside it atomically at its end. See Node.batch."""
+        if ignored_by:
+            return IgnoredBatch(self._local, self.name, sync, request_id, ignored_by)
         return BatchScope(self._local, self.name, sync, request_id)
 
     def delete(self, key: str, type: str | None = None) -> None:
@@ -305,9 +312,19 @@ class Bucket(TypedAccessors, BulkCalls):
         """Yield the values of objects of one type, in the order of `names`."""
         if code in SINGLE and not self._any_expiring(names):
             return bulk_reads.read_singles(self._local, self.name, code, names)
-        plain = TYPES[code].plain
-        places = (keys.top(key, code, self.key_bytes_max) for key in names.tolist())
-        return (plain(self.rows(place), len(place.prefix)) for place in places)
+        if code == keys.MAP:
+            return self._maps(names.tolist())
+        return (self._plain_value(name, code) for name in names.tolist())
+
+    def _maps(self, names: list[str]) -> Iterator[Any]:
+        for first in range(0, len(names), MAPS_AT_ONCE):
+            some = names[first : first + MAPS_AT_ONCE]
+            for name, value in zip(some, maps_read(self.writer, self.name, some), strict=True):
+                yield self._plain_value(name, keys.MAP) if value is None else value
+
+    def _plain_value(self, name: str, code: bytes) -> Any:
+        place = keys.top(name, code, self.key_bytes_max)
+        return TYPES[code].plain(self.rows(place), len(place.prefix))
 
     def scan_columns(self, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
         """Yield the objects of one type under `prefix`, in key order, in pages of `rows` objects."""

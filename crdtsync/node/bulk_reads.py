@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import CounterOverflow
 from crdtsync.handles.bulk import column_of
-from crdtsync.kernels import row_latest
+from crdtsync.kernels import registers_read
 from crdtsync.rows.keys import AFTER_SYSTEM
 from crdtsync.rows.values import load
 from crdtsync.storage import bulk
@@ -76,11 +76,10 @@ def scan(local: LocalReplica, name: str, prefix: bytes, code: bytes, rows: int) 
             page = columns.Page()
 
 
-def _decode(code: bytes, images: Iterable[bytes | None]) -> Iterator[Any]:
-    """Yield the values of single-row objects; None stands for a missing row."""
-    if code == b"l":  # `lwwregister.value`, inlined
-        payloads = [None if image is None else row_latest(image)[3] for image in images]
-        return (None if payload is None else load(payload) for payload in payloads)
+def _decode(code: bytes, images: list[bytes | None]) -> Iterable[Any]:
+    """Return the values of single-row objects; None stands for a missing row."""
+    if code == b"l":
+        return registers_read(images, load)
     value = TYPES[code].value
     return (value([] if image is None else [(b"", image)], 0) for image in images)
 

@@ -6,7 +6,7 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
@@ -24,6 +24,7 @@ from crdtsync.node.bucket import Bucket
 from crdtsync.node.consumers import Consumer, list_consumers
 from crdtsync.node.exchange import SyncProgress
 from crdtsync.node.health import Health, health
+from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
 from crdtsync.node.maintenance import Job, Maintenance
@@ -192,7 +193,9 @@ class Node(TypedAccessors, BulkCalls):
         """
         self._default.delete(key, type)
 
-    def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
+    def batch(
+        self, *, sync: bool = False, request_id: str | None = None, ignored_by: Iterable[Consumer] = ()
+    ) -> BatchScope:
         """Return a context manager that applies all writes inside it atomically at its end, here and on every peer.
 
         Reads inside the batch see the state before it. It is bound to the bucket of its first write, and to the thread
@@ -202,11 +205,16 @@ class Node(TypedAccessors, BulkCalls):
         `request_id` is an idempotency key. If this node has already applied it to the bucket, nothing is written and
         the result's `repeated` is True. See docs/reference/python-api.md, "Retries".
 
+        The consumers in `ignored_by` skip the batch as after `Consumer.ignore`, but cannot reach it first. They bind it
+        to their bucket (ConsumerMisuse for another node's, or a second bucket), and it cannot be nested (BatchMisuse).
+
         Raises BatchTooLarge above `cluster.batch_bytes_max`, BatchMisuse for a second bucket or an id that was used
         with different operations, and InvalidKey for an invalid id. If an operation fails at the end (KeyError,
         FieldTypeError, CounterOverflow), nothing is written.
         """
         self.local.check()
+        if ignored_by:
+            return IgnoredBatch(self.local, None, sync, request_id, ignored_by)
         return BatchScope(self.local, None, sync, request_id)
 
     # -- position and changes

@@ -302,10 +302,7 @@ def booleans(values: Iterable[bool], count: int) -> NDArray[np.bool_]:
 
 def objects(values: Iterable[Any], count: int) -> NDArray[np.object_]:
     """Return arbitrary values as a one-dimensional object array."""
-    found = np.empty(count, object)
-    for number, value in enumerate(values):
-        found[number] = value
-    return found
+    return np.fromiter(values, object, count)
 
 
 class Page:

@@ -17,6 +17,7 @@ AFTER_SYSTEM = b"\x01"  # the keys of system rows start with a NUL
 FOLD = 4096  # rows hashed at once
 FEW = 256  # up to this many system rows are sorted again for each scan
 MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
+RUNS_SEARCHED = 256  # above this many batches, it pays to add their events to the event log
 Run = tuple[int, int, list[bytes]]  # actor, seq of the first of consecutive local events, row key of each
 Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, encoded rows, their previous encodings
 ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond its key and encodings
@@ -57,14 +58,7 @@ class Memtable(LayerState):
 
     def beyond(self, actor: int, seq: int) -> Iterator[bytes]:
         """Yield the row keys of an actor's events after `seq`, newest first, including superseded events."""
-        while self.arrived:
-            last = self.arrived[-1]
-            layer_log(self, *last)
-            if self.arrived and self.arrived[-1] is last:  # else a signal handler has re-entered this method
-                del self.arrived[-1]
-        for run in self.runs:
-            self._note(*run)
-        self.runs.clear()
+        self._log_pending()
         log = self.log.get(actor)
         if log is None:
             return
@@ -75,6 +69,31 @@ class Memtable(LayerState):
             if number <= seq:
                 return
             yield log[number]
+
+    def between(self, actor: int, after: int, until: int) -> dict[int, bytes]:
+        """Return the row keys of an actor's events with after < seq <= until, by seq and in no particular order.
+
+        It is meant for a short range. Unlike `beyond`, it spends nothing on the events of large batches outside it.
+        """
+        if self.arrived or len(self.runs) > RUNS_SEARCHED:
+            self._log_pending()
+        found = self.logged_between(actor, after, until)
+        for writer, first, keys in self.runs:
+            if writer == actor and first <= until and first + len(keys) > after + 1:
+                start = max(after + 1, first)
+                found.update(enumerate(keys[start - first : until + 1 - first], start))
+        return found
+
+    def _log_pending(self) -> None:
+        """Add the events in `arrived` and `runs` to the event log."""
+        while self.arrived:
+            last = self.arrived[-1]
+            layer_log(self, *last)
+            if self.arrived and self.arrived[-1] is last:  # else a signal handler has re-entered this method
+                del self.arrived[-1]
+        for run in self.runs:
+            self._note(*run)
+        self.runs.clear()
 
     def _note(self, actor: int, first: int, keys: list[bytes]) -> None:
         log = self.log.setdefault(actor, {})

@@ -26,13 +26,15 @@ class Txn:
 
     __slots__ = (
         "_active", "_bucket", "_draft", "_hybrid", "_order", "actor", "before", "bulk", "first", "keys", "next", "node",
-        "result", "rows", "syncs",
+        "on_commit", "result", "rows", "syncs",
     )  # fmt: skip
 
     def __init__(self, bucket: Bucket, actor: int, hybrid: HybridClock, node: str = "") -> None:
         self.node = node  # name of the node that writes
         self.result: Any = None  # what the last operation returned
         self.syncs = False
+        # Called under the store's lock once the rows are installed, before any listener. An interrupt may repeat it.
+        self.on_commit: Callable[[Txn], None] | None = None
         self._bucket, self._hybrid = bucket, hybrid
         self._active = bucket.active.rows  # the store's lock is held for the whole life of a transaction
         self._order: SortedList | None = None  # sorted keys of `rows`, built by the first scan after many puts

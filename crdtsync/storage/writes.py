@@ -66,6 +66,8 @@ class LocalWrites:
             bucket.install_events(txn.actor, txn.first, txn.keys, keys, images, before)
             if request is not None:
                 core.dirty += core.requests.add(request, txn.actor, txn.next - 1)
+            if txn.on_commit is not None:
+                txn.on_commit(txn)
 
         try:
             head = (record_types.WRITE,) if request is None else (record_types.ANSWER, request)

@@ -93,3 +93,15 @@ def test_non_bytes_are_refused_and_add_nothing(make: Callable[[], Any]) -> None:
         with pytest.raises(TypeError):
             entries.add_keys([bad])
     assert len(entries) == 0 and list(entries) == []
+
+
+@pytest.mark.parametrize("depth", [1, 3, 7])
+def test_keys_with_long_common_parts_are_sorted_stably(make: Callable[[], Any], depth: int) -> None:
+    """Each part of a key needs another round of the radix sort. A key may end where another has NUL bytes."""
+    rng, entries = random.Random(depth), make()
+    parts = [b"a" * 12] * 8 + [b"b" * 12, bytes(12)]
+    ends = [b"", b"\0", b"\0\0", b"1", b"22", b"333"]
+    pairs = [(b"".join(rng.choices(parts, k=depth)) + rng.choice(ends), b"%d" % number) for number in range(5000)]
+    entries.add(pairs)
+    entries.sort()
+    assert list(entries.pairs(0, len(entries))) == sorted(pairs, key=lambda pair: pair[0])

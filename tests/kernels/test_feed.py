@@ -32,7 +32,7 @@ def test_the_filter_matches_like_startswith(feed: Any) -> None:
         else:
             prefixes.append(text(5))
             held.add(prefixes[-1])
-        rowkeys = [text(7) for _ in range(5)]
+        rowkeys = [text(7) for _ in range(rng.choice((5, 5, 40)))]
         matching = {p: [key for key in rowkeys if key.startswith(p) and key[:1] > b"\0"] for p in prefixes}
         assert held.matches(rowkeys) == {prefix: keys for prefix, keys in matching.items() if keys}
         assert held.wants(rowkeys[0]) == any(rowkeys[0] in keys for keys in matching.values())

@@ -184,3 +184,14 @@ def test_packed_entries_have_one_format_and_read_back(which: str) -> None:
     entries.add([(bytes(1 << 16), b"")])
     with pytest.raises(ValueError, match="too long"):
         module.entries_pack(entries, 0, 9)
+
+
+@pytest.mark.parametrize("which", implementations())
+def test_slices_have_every_row_once_in_order(which: str) -> None:
+    module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
+    rows = random_changes(random.Random(1))[0]
+    del rows[next(iter(rows))]  # leaves a hole in the dict
+    pairs = list(rows.items())
+    for size in (1, 7, 100, len(pairs), 500):
+        assert list(module.table_slices(rows, size)) == [pairs[at : at + size] for at in range(0, len(pairs), size)]
+    assert list(module.table_slices({}, 5)) == []

@@ -9,6 +9,7 @@ import tempfile
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -46,7 +47,7 @@ FIELDS = ("", "f", "fm", "ü")
 PATHS = [(key, *fields) for key in KEYS for fields in ((), *((field,) for field in FIELDS), ("f", "f"), ("fm", ""))]
 PLAIN = st.sampled_from(
     [None, True, 0, -3, -200, 70_000, 2**63, 2**70, 1.5, "", "ä" * 40, "x" * 300, b"b", [1], datetime.date(2020, 1, 2)]
-)
+) | st.sampled_from([Decimal("-1.50"), Decimal("Infinity"), datetime.datetime(2020, 1, 2, 3, tzinfo=datetime.UTC)])
 RECORD = st.dictionaries(
     st.sampled_from(FIELDS), st.recursive(PLAIN, partial(st.dictionaries, st.sampled_from(FIELDS)), max_leaves=3)
 )
@@ -156,6 +157,8 @@ class Replica:
                 expected = TYPES[handle.CODE].value(scanned, len(prefix))
                 assert repr(handle.value) == repr(handle.value) == repr(expected)
                 assert handle.exists == any(not kernels.row_dead(image) for _, image in scanned)
+                if not path[1:] and kind in ("map", "lwwregister"):
+                    assert repr(self.bucket.read_many([key], type=kind).tolist()) == repr([expected])
                 if kind == "orset":
                     assert (len(handle), bool(handle)) == (len(expected), bool(expected))
             live = [row for row in rows.scan(prefix[:-1], limit=10**6) if not kernels.row_dead(row[1])]

@@ -23,6 +23,11 @@ def fast_key(method: F) -> F:
     return method
 
 
+def maps_read(writer: Any, bucket: str, keys: list[str]) -> list[dict[str, Any] | None]:
+    """Return the value of the map under each key, or None for one that needs the slow path."""
+    return [None] * len(keys)
+
+
 def fast_field(method: F) -> F:
     """Decorate `Map.get(field, default=None)`."""
     return method

@@ -31,6 +31,14 @@ class LayerState:
     _order: Any
     _ragged: set[int]
 
+    def logged_between(self, actor: int, after: int, until: int) -> dict[int, bytes]:
+        """Return the part of an actor's `log` with after < seq <= until, in no particular order.
+
+        The compiled version keeps the latest events in a list, which this reads without moving them into `log`.
+        """
+        log = self.log.get(actor, {})
+        return {seq: log[seq] for seq in range(after + 1, until + 1) if seq in log}
+
 
 class CacheState:
     """A bucket's cache of clean rows; see crdtsync.storage.cache.Cache."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from crdtsync.kernels.pure.digest import MASK, rows_digest
@@ -81,6 +82,13 @@ def table_rows(
             (out.marks if is_dead else out.alive).add_keys([key])
     before = [(rowkey, origin.get(rowkey)) for rowkey, _ in rows]
     return more, dead, size, (rows_digest(rows) - rows_digest(before)) & MASK
+
+
+def table_slices(rows: dict[bytes, bytes | None], size: int) -> Iterator[list[tuple[bytes, bytes | None]]]:
+    """Yield the items of `rows`, which must not change meanwhile, in lists of up to `size` for `table_rows`."""
+    items = iter(rows.items())
+    while some := list(islice(items, max(size, 1))):
+        yield some
 
 
 def pairs_take(pairs: Iterator[tuple[bytes, bytes]], most: int, size: int) -> tuple[Pairs, bool]:

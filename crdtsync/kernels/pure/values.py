@@ -1,8 +1,14 @@
-"""Canonical encoding of scalars. crdtsync/rows/values.py defines the rules and handles all other values."""
+"""Canonical encoding and decoding of scalars. crdtsync/rows/values.py defines the rules and handles other values."""
 
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from typing import Any
+
+from crdtsync.kernels.pure.rows import row_latest
 
 # (minimum, maximum, lead byte, struct format) of each int encoding, shortest first
 INTS = (
@@ -11,15 +17,29 @@ INTS = (
 )  # fmt: skip
 SIZES = ((0xFF, 0, ">B"), (0xFFFF, 1, ">H"), (2**32 - 1, 2, ">I"))
 CONSTANTS = {None: b"\xc0", False: b"\xc2", True: b"\xc3"}
+NAIVE, AWARE, DECIMAL, DATE = 3, 4, 5, 7  # must match rows.msgpack_ext
+FIXED_EXTENSIONS = {1: 0xD4, 2: 0xD5, 4: 0xD6, 8: 0xD7, 16: 0xD8}  # the lead byte by the size of the data
+DECIMAL_DIGITS_MAX, DECIMAL_EXPONENT_MAX = 200, 999_999
+EPOCH, MICROSECOND = datetime(1970, 1, 1), timedelta(microseconds=1)
 
 
 def value_pack(value: object, most: int) -> bytes | None:
-    """Encode None, a bool, a signed 64-bit int, a float, a str or bytes in at most `most` bytes.
+    """Encode None, a bool, a signed 64-bit int, a float, a str, bytes, a datetime, a date or a Decimal.
 
-    Returns None for anything that needs the full encoder: other types, subclasses, NaN, lone surrogates, long values.
+    Returns None for anything that needs the full encoder: other types, subclasses, NaN, lone surrogates, values of more
+    than `most` bytes, a time zone that raises, and a Decimal that is infinite or beyond the limits above.
     """
     packed = _packed(value)
     return packed if packed is not None and len(packed) <= most else None
+
+
+def registers_read(images: list[bytes | None], load: Callable[[bytes], Any]) -> list[Any]:
+    """Return the values of encoded lwwregister rows, with None for a missing or deleted one.
+
+    `load` is rows.values.load. The compiled version decodes the common scalars itself, as all compiled reads do.
+    """
+    payloads = [None if image is None else row_latest(image)[3] for image in images]
+    return [None if payload is None else load(payload) for payload in payloads]
 
 
 def _packed(value: object) -> bytes | None:
@@ -36,7 +56,37 @@ def _packed(value: object) -> bytes | None:
         return _int(value)  # type: ignore[arg-type]
     if kind is float:
         return None if value != value else b"\xcb" + struct.pack(">d", value + 0.0)  # type: ignore[operator]
+    if type(value) is datetime:
+        return _datetime(value)
+    if type(value) is date:
+        return _extension(DATE, struct.pack(">i", (value - EPOCH.date()).days))
+    if type(value) is Decimal:
+        return _decimal(value)
     return CONSTANTS[value] if value is None or kind is bool else None  # type: ignore[index]
+
+
+def _datetime(value: datetime) -> bytes | None:
+    try:
+        offset = value.utcoffset()
+    except Exception:
+        return None
+    wall = struct.pack(">q", (value.replace(tzinfo=None) - EPOCH) // MICROSECOND)
+    if offset is None:
+        return _extension(NAIVE, wall)
+    return _extension(AWARE, wall + struct.pack(">q", offset // MICROSECOND))
+
+
+def _decimal(value: Decimal) -> bytes | None:
+    sign, digits, exponent = value.as_tuple()
+    if not isinstance(exponent, int) or abs(exponent) > DECIMAL_EXPONENT_MAX or len(digits) > DECIMAL_DIGITS_MAX:
+        return None
+    return _extension(DECIMAL, f"{'-' * sign}{''.join(map(str, digits))}E{exponent}".encode())
+
+
+def _extension(code: int, data: bytes) -> bytes:
+    if len(data) in FIXED_EXTENSIONS:
+        return bytes((FIXED_EXTENSIONS[len(data)], code)) + data
+    return bytes((0xC7, len(data), code)) + data
 
 
 def _int(value: int) -> bytes | None:

@@ -172,13 +172,8 @@ class LogScan(Scan):
             self._pass(min(last, until), after)
             return
         until = min(until, first - 1)
-        if bucket is not self._bucket:
-            layers = [layer for layer in (bucket.frozen, bucket.active) if layer is not None]
-            self._memory = [_layer_entries(layer, actor, after) for layer in layers]
-            self._bucket, self._use_table = bucket, True
         deleted = self._deleted(bucket, actor, after, until)
-        sources = [self._table_entries(bucket, actor, after, until)]
-        sources += [_slice(entries, after, until) for entries in self._memory]
+        sources = self._logged(bucket, actor, after, until)
         sources.append(([entry.seq for entry in deleted], [entry.head for entry in deleted]))
         seqs, rowkeys, self._window_end = _merge(sources, until)
         if len(self._seen) >= self._seen_max:
@@ -191,6 +186,17 @@ class LogScan(Scan):
         if rowkeys and max(rowkeys)[0]:
             self.scanned += len(rowkeys)
         self.advance(0)
+
+    def _logged(self, bucket: Bucket, actor: int, after: int, until: int) -> list[Entries]:
+        """Return the next entries from each part of the event log."""
+        layers = [layer for layer in (bucket.frozen, bucket.active) if layer is not None]
+        if bucket is not self._bucket:
+            if until - after <= WINDOW and bucket.table_clock.get(actor, 0) <= after:  # a reader that keeps up
+                return [_in_order(layer.between(actor, after, until)) for layer in layers]
+            self._memory = [_layer_entries(layer, actor, after) for layer in layers]
+            self._bucket, self._use_table = bucket, True
+        in_table = self._table_entries(bucket, actor, after, until)  # first, because it may replace `_memory`
+        return [in_table, *(_slice(entries, after, until) for entries in self._memory)]
 
     def _next_ignored(self, actor: int) -> tuple[int, int] | None:
         """Return the first and last seq of the next ignored span, if it is this actor's."""
@@ -260,6 +266,11 @@ def _layer_entries(layer: Memtable, actor: int, after: int) -> Entries:
     return list(islice(reversed(log), count))[::-1], list(islice(reversed(log.values()), count))[::-1]
 
 
+def _in_order(events: dict[int, bytes]) -> Entries:
+    seqs = sorted(events)
+    return seqs, list(map(events.__getitem__, seqs))
+
+
 def _row_entries(bucket: Bucket, actor: int, after: int) -> Entries:
     rows = bucket.all_rows()
     found = sorted((seq, key) for key, image in rows for a, seq in row_log_dots(image) if a == actor and seq > after)
@@ -280,8 +291,7 @@ def _merge(sources: list[Entries], until: int) -> tuple[list[int], list[bytes], 
     if len(sources) == 1:
         return *sources[0], end
     merged = dict(chain.from_iterable(zip(*_slice(source, 0, end), strict=True) for source in sources))
-    seqs = sorted(merged)
-    return seqs, list(map(merged.__getitem__, seqs)), end
+    return *_in_order(merged), end
 
 
 class KeyScan(Scan):

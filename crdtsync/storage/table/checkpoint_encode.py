@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.vector import Clock, join
-from crdtsync.kernels import TableChanges, table_rows
+from crdtsync.kernels import TableChanges, table_rows, table_slices
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.table.encoding import BUCKETS, DEAD, LOG, ROWS, encode_meta, physical, prefix
@@ -56,7 +55,7 @@ class TableDelta:
 
 def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
     """Add a frozen bucket's rows, event log and tombstone index entries to a commit. Runs without the store's lock."""
-    number, rows, origin = frozen.bucket.number, iter(frozen.layer.rows.items()), frozen.layer.origin
+    number, rows, origin = frozen.bucket.number, frozen.layer.rows, frozen.layer.origin
     for database, stale in frozen.stale.items():
         changes.delete(database, stale)
     puts, deletes = changes.puts, changes.deletes
@@ -67,7 +66,7 @@ def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
         tally.long_keys = True
         return physical(number, rowkey)
 
-    while some := list(islice(rows, SLICE)):  # in slices, so that other threads can run
+    for some in table_slices(rows, SLICE):  # in slices, so that other threads can run
         more, dead, size, digest = table_rows(number, some, origin, table_changes, long_key)
         tally.rows, tally.dead, tally.size = tally.rows + more, tally.dead + dead, tally.size + size
         tally.digest += digest

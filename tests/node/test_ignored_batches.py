@@ -1,0 +1,102 @@
+"""`batch(ignored_by=...)`: consumers skip the batch, whenever they read, and miss nothing else."""
+
+from __future__ import annotations
+
+import random
+import threading
+
+import pytest
+
+import crdtsync
+from crdtsync.errors import BatchMisuse, BatchTooLarge, ConsumerMisuse
+from crdtsync.storage.memtable import RUNS_SEARCHED
+
+
+def keys_of(consumer):
+    found = []
+    while (batch := consumer.next(0)) is not None:
+        found += [change.key for change in batch]
+    return found
+
+
+@pytest.mark.parametrize("size", [1, 100])
+def test_only_the_given_consumers_skip_the_batch(node, size):
+    first, second, other = (node.consumer(name, snapshot=False) for name in "abc")
+    names = [f"k{number}" for number in range(size)]
+    with node.batch(ignored_by=[first, second]) as batch:
+        for name in names:
+            node.lwwregister(name).set(1)
+    assert batch.token == node.token()
+    node.lwwregister("k0").set(2)
+    assert (keys_of(first), keys_of(second), sorted(keys_of(other))) == (["k0"], ["k0"], sorted(names))
+
+
+def test_a_waiting_consumer_never_gets_there_first(open_node):
+    node, found = open_node(), []
+    consumer = node.consumer("c", snapshot=False)
+
+    def read():
+        while "last" not in found:
+            found.extend(change.key for change in consumer.next())
+
+    thread = threading.Thread(target=read, daemon=True)
+    thread.start()
+    for number in range(30):
+        with node.batch(sync=True, ignored_by=[consumer]):
+            node.update_many({f"own{each}": {"n": number} for each in range(100)})
+        node.flag(f"other{number}").enable()
+    node.flag("last").enable()
+    thread.join()
+    assert found == [*(f"other{number}" for number in range(30)), "last"]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_other_writes_are_reported_from_every_part_of_the_event_log(open_node, seed):
+    node, rng = open_node(checkpoint_interval=3600.0), random.Random(seed)
+    consumer, expected, found = node.consumer("c", snapshot=False), [], []
+    rarely = 0.1 if seed else 0  # without a read, more batches pile up than a memtable searches
+    for number in range(2 * RUNS_SEARCHED):
+        names = [f"k{number}.{each}" for each in range(rng.choice([1, 2, 70]))]
+        ignored = rng.random() < 0.6
+        with node.batch(ignored_by=[consumer] if ignored else []):
+            node.set_many(names, names)
+        expected += [] if ignored else names
+        if rng.random() < rarely / 4:
+            node.local.store.checkpoint()
+        if rng.random() < rarely:
+            found += keys_of(consumer)
+            consumer.commit()
+    assert found + keys_of(consumer) == expected
+
+
+def test_a_batch_that_writes_nothing_hides_nothing(node):
+    consumer = node.consumer("c", snapshot=False)
+    with pytest.raises(KeyError), node.batch(ignored_by=[consumer]):
+        node.flag("failed").enable()
+        del node.map("m")["absent"]
+    node.flag("a").enable()
+    with pytest.raises(BatchTooLarge), node.batch(ignored_by=[consumer]):
+        node.map("k" * 255).update({f"{number:0255}": 1 for number in range(10_000)})  # only its rows are too large
+    node.flag("b").enable()
+    with node.batch(request_id="empty", ignored_by=[consumer]):
+        pass
+    node.flag("c").enable()
+    for name in ("d", "e"):
+        with node.batch(request_id="twice", ignored_by=[consumer]):
+            node.flag("own").enable()
+        node.flag(name).enable()
+    assert keys_of(consumer) == list("abcde")
+
+
+def test_the_consumers_must_share_the_node_and_bucket_of_the_batch(node):
+    consumer, elsewhere = node.consumer("c"), node.bucket("other").consumer("c")
+    with crdtsync.open(None) as second:
+        for wrong in ([second.consumer("c")], ["c"], [consumer, elsewhere]):
+            with pytest.raises(ConsumerMisuse, match=r"ignored_by|reads bucket"):
+                node.batch(ignored_by=wrong)
+    with pytest.raises(ConsumerMisuse, match="reads bucket"):
+        node.bucket("other").batch(ignored_by=[consumer])
+    with pytest.raises(BatchMisuse, match="writes to bucket"), node.batch(ignored_by=[elsewhere]):
+        node.flag("k").enable()
+    with node.batch(), pytest.raises(BatchMisuse, match="nested"), node.batch(ignored_by=[consumer]):
+        pass
