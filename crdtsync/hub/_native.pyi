@@ -5,6 +5,8 @@ from uuid import UUID
 
 from typing_extensions import disjoint_base
 
+__test__: dict[str, Any]  # Cython makes one in every module
+
 _Event = TypeVar("_Event")
 _Columns = list[tuple[str, Callable[[str], Any] | None]]
 

@@ -181,6 +181,7 @@ def test_late_changes_of_a_huge_transaction_share_a_version_and_are_current(impl
         ([TABLE, ["id", "price"], [["7", "1.51"], ["8", "1.50"]]], False),
         ([TABLE, ["token"], [[UUID(int=7).hex]]], True),
         ([TABLE, ["absent"], [["x"]]], True),
+        ([TABLE, ["price"], [["1x1"]]], False),
         ([TABLE, "id", 7], False),
         ("not a mark", False),
     ],

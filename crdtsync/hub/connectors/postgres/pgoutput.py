@@ -51,7 +51,10 @@ class _Mark:
     def covers(self, layout: _Layout, data: dict[str, Any]) -> bool:
         """Whether a row has one of the keys, or does not show its key."""
         if self._keys is None:
-            self._keys = self._parse_keys(layout)
+            try:
+                self._keys = self._parse_keys(layout)
+            except (ArithmeticError, LookupError):  # the server would have refused such a key from the hub
+                self._keys = set()
         try:
             if len(self._names) == 1:
                 return _comparable(data[self._names[0]]) in self._keys
