@@ -32,6 +32,8 @@ class Retention(Table):
     metrics: Seconds = Seconds(30 * 86_400)
     event_ids: Seconds = Seconds(2 * 86_400)  # for deduplication
     movements: Seconds = Seconds(30 * 86_400)  # older movements of a ledger are folded
+    changes: Seconds = Seconds(7 * 86_400)  # the change log
+    changes_bytes_max: Count = 256 << 20
 
 
 class Escalation(Table):

@@ -10,14 +10,19 @@ import itertools
 import os
 import time
 from collections.abc import Iterable, Iterator
-from typing import Any
+from functools import cache
+from typing import TYPE_CHECKING, Any, cast
 
 import xxhash
+from msgspec import Struct
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, ConfigError
 from crdtsync.hub import codec
 
-FORMAT = 1
+if TYPE_CHECKING:
+    from crdtsync import Bucket, Client, Node
+
+FORMAT = 2  # the latest.  A cluster stays at format 1 until all its hubs can read this one; see `runtime/upgrade.py`
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
 
@@ -26,7 +31,7 @@ ROOT = "~hub/"
 FORMAT_KEY = ROOT + "format"
 CONFIG = ROOT + "config"  # entities, systems and flows without their settings, for operators' tools
 KEY_CHECK = ROOT + "key"  # a known text, sealed with the key for personal data
-LINKS = ROOT + "links/"  # + entity: {prefix: [system, link, whether it is merged]} of all links it has ever had
+LINKS = ROOT + "links/"  # + entity: a `LinkInfo` for each link that it has ever had, by the prefix of its rows
 READINGS = ROOT + "readings/"  # + digest of link: the expression and type of each field, as its links have them
 POLICIES = ROOT + "policies/"  # + entity: a digest of the rules by which its records were merged
 HEARTBEATS = ROOT + "nodes/"  # + node
@@ -41,6 +46,10 @@ ALIASES = ROOT + "aliases/"  # + digest of flow and alias: {key: reference}
 FORCED = ROOT + "forced/"  # + flow: how often an operator has had records delivered again
 UNNOTED = ROOT + "unnoted/"  # + flow: it has delivered records without a row under SENT
 SENT = ROOT + "sent/"  # + digest of flow/key: a digest of what a one-way flow delivered last
+CHANGES = ROOT + "changes/"  # + entity/segment/number: a page of the change log
+SEGMENTS = ROOT + "segments/"  # + entity/segment: where a segment of the change log ends
+CURSORS = ROOT + "cursors/"  # + flow: how far a one-way flow has delivered the change log
+CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 have been converted
 
 # In the log bucket.
 QUEUES = "queues/"  # + name/id
@@ -52,6 +61,14 @@ TRACED = "traced/"  # + digest of flow and key: the version up to which the reco
 _counter = itertools.count()
 
 
+class LinkInfo(Struct, array_like=True):
+    """What is known of a link even after its flow was removed."""
+
+    system: str
+    name: str  # `Flow.link`
+    merged: bool  # false for a dry run, whose edits take no part in merging
+
+
 def entity_prefix(entity: str) -> str:
     """Of the merged states and the links of an entity."""
     return f"{ROOT}e/{entity}/"
@@ -61,6 +78,7 @@ def merged_prefix(entity: str) -> str:
     return f"{ROOT}e/{entity}/m/"
 
 
+@cache
 def link_prefix(entity: str, link: str) -> str:
     return f"{ROOT}e/{entity}/l/{digest(link)[:8]}/"
 
@@ -83,7 +101,7 @@ def unique_id() -> str:
 class Rows:
     """Packed values in the registers of one bucket, on a node or through a client."""
 
-    def __init__(self, bucket: Any) -> None:
+    def __init__(self, bucket: Bucket) -> None:
         self.bucket = bucket
 
     def get(self, key: str, default: Any = None) -> Any:
@@ -95,7 +113,8 @@ class Rows:
         names = [prefix + key for key in keys]
         if len(names) < 2:  # bulk calls load numpy, which a command about one record can do without
             return [self.bucket.lwwregister(name).value for name in names]
-        return list(self.bucket.read_many(names, type="lwwregister"))
+        found: list[bytes | None] = self.bucket.read_many(names, type="lwwregister").tolist()
+        return found
 
     def put(self, key: str, value: Any) -> None:
         self.bucket.lwwregister(key).set(codec.pack(value))
@@ -120,12 +139,13 @@ class Rows:
 class State:
     """The hub's two buckets on a `Node` or a `Client`."""
 
-    def __init__(self, node: Any, bucket: str = "default") -> None:
-        self.node, self.name = node, bucket
+    def __init__(self, node: Node | Client, bucket: str = "default") -> None:
+        self.node = cast("Node", node)  # a Client has the same calls, as far as operators' tools use them
+        self.name = bucket
         self.log_name = "~hub" if bucket == "default" else f"~hub-{digest(bucket)[:8]}"
-        self.bucket = node.bucket(bucket)
+        self.bucket = self.node.bucket(bucket)
         self.rows = Rows(self.bucket)
-        self.logs = Rows(node.bucket(self.log_name))
+        self.logs = Rows(self.node.bucket(self.log_name))
 
     def check_held(self) -> None:
         """Raise ConfigError if the node does not hold both buckets, or BucketLoading if it is still copying one."""
@@ -144,3 +164,7 @@ class State:
         if found is not None and found > FORMAT:
             raise ConfigError(f"The hub's state has format {found}; this version reads {FORMAT}. Upgrade crdtsync.")
         return found is not None
+
+    def links(self, entity: str) -> dict[str, LinkInfo]:
+        """All links that an entity has ever had, by the prefix of their rows."""
+        return {prefix: LinkInfo(*row) for prefix, row in self.rows.get(LINKS + entity, {}).items()}

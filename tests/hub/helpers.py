@@ -4,6 +4,7 @@ import time
 
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.logs import cursors
 from crdtsync.hub.runtime import merging
 from tests.system.integration import waiting
 
@@ -31,15 +32,22 @@ def settle(running, systems):
     """Wait until every event is read and no flow has anything left to do."""
     rows, quiet = running.pipeline.state.rows, 0
     readers = {each.system for each in running.config.flows if each.inbound}
-    consumers = {consumer_name(route) for route in running.pipeline.routes.values() if route.flow.outbound}
-    consumers |= {merging.consumer_names(entity)[0] for entity in running.config.entities}
+    consumers = {merging.consumer_names(entity)[0] for entity in running.config.entities}
     deadline = time.monotonic() + 20
     while quiet < 3:
         assert time.monotonic() < deadline, "the hub does not come to rest"
         time.sleep(0.02)
         unread = any(rows.get(f"{state.POSITIONS}{name}/stream") != len(systems[name].log) for name in readers)
         idle = {info.name for info in running.node.consumers() if info.state == "streaming" and not info.lag}
-        quiet = 0 if unread or not idle >= consumers else quiet + 1
+        delivered = all(has_delivered(running, route, idle) for route in running.pipeline.routes.values())
+        quiet = 0 if unread or not delivered or not idle >= consumers else quiet + 1
+
+
+def has_delivered(running, route, idle_consumers):
+    cursor = cursors.load(running.pipeline.state, route.flow.name, route.fingerprint)
+    if cursor is not None:
+        return not cursors.lag(running.pipeline.state, cursor).changes
+    return not route.flow.outbound or consumer_name(route) in idle_consumers
 
 
 def rows(running, prefix):

@@ -12,10 +12,11 @@ from functools import cache
 
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.edits.edit import EXISTS
-from crdtsync.hub.inbound.intake import Intake, Origin
-from crdtsync.hub.outbound.planning import TwoWay
-from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
 
 # Every schedule has late, repeated and reordered webhooks, lost responses, and a shop that normalises text.
 HAZARDS = {
@@ -353,7 +354,7 @@ class Schedule:
             answered = yield
             if answered or self.random.random() < 0.8:
                 self.note("response", system.name)
-                outbound.settle([item], [result], Counter())
+                outbound.confirm([item], [result], Counter())
             else:
                 self.note("no response", system.name)
                 outbound.unanswered([item])

@@ -6,8 +6,8 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.hub import state
-from crdtsync.hub.commit import queues
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.logs import queues
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 

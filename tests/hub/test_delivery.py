@@ -3,8 +3,9 @@
 from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations.letters import replay
-from crdtsync.hub.runtime.worker import Worker, backoff
+from crdtsync.hub.operations.status import status as hub_status
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.worker import Worker, backoff
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 
@@ -121,7 +122,7 @@ def test_the_batch_tier_waits_for_its_schedule(hub, systems):
     text = "[entities.item]" + system("out") + system("now") + flow("now", "out")
     text += flow("out", "out", 'tier = "batch"\nevery = "1h"')
     running = hub(text)
-    until(lambda: [info.state for info in running.node.consumers()] == ["streaming"] * 3)
+    until(lambda: len(rows(running, state.CURSORS)) == 2)
     settle(running, systems)
     running.node.map("item:K")["x"] = 1
     until(lambda: systems["now"].get("K"))
@@ -141,10 +142,11 @@ def test_a_rate_limit_bounds_batches_and_spaces_them(hub, systems, monkeypatch):
 
 def test_a_paused_flow_keeps_its_backlog(hub, systems):
     running = start(hub)
+    settle(running, systems)
     running.pipeline.state.rows.put(state.PAUSED + "out.item", {})
     until(lambda: status(running)["state"] == "paused")
     running.node.map("item:K")["x"] = 1
-    until(lambda: any(info.lag or info.state == "snapshot" for info in running.node.consumers() if "hub:" in info.name))
+    until(lambda: hub_status(running.pipeline.state)["flows"][0]["lag"] == 1)
     assert not systems["out"].writes
     running.pipeline.state.rows.delete(state.PAUSED + "out.item")
     until(lambda: systems["out"].get("K"))

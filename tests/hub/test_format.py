@@ -16,7 +16,7 @@ import crdtsync
 import crdtsync.backup
 import crdtsync.hub
 from crdtsync.hub import state
-from crdtsync.hub.commit import queues
+from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import replay
 from tests.hub import fakes
 from tests.hub.helpers import events, flow, ready, rows, settle, system, until

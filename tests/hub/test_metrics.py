@@ -4,10 +4,10 @@ from datetime import UTC, date, datetime
 
 import pytest
 
+from crdtsync.hub.logs import metrics
+from crdtsync.hub.logs.stats import Histogram, Stats
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.report import report
-from crdtsync.hub.runtime import metrics
-from crdtsync.hub.runtime.stats import Histogram, Stats
 from crdtsync.web.metrics import MetricsServer
 from tests.hub.test_sync import start
 from tests.system.integration.waiting import until

@@ -10,8 +10,8 @@ import pytest
 
 import crdtsync
 from crdtsync.hub import state
-from crdtsync.hub.commit import queues
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.logs import queues
 from crdtsync.hub.operations import NotFound, Rejected, actions, description, letters, views
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.comparing import same

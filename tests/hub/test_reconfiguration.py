@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.runtime import merging
+from crdtsync.hub.runtime import merging, requests
 from tests.hub.helpers import flow, ready, settle, system, until
 
 KEY = f'[hub]\npii_key = "{base64.b64encode(bytes(32)).decode()}"\n'
@@ -136,7 +136,7 @@ def test_erasing_reaches_the_links_of_former_flows(site):
     site.a.put("K", x="ada")
     site.run("", flow("a", "in", "dry_run = true"))
     site.run("", flow("a", "in"))
-    merging.erase(site.running.pipeline, "item", "K")
+    requests.erase(site.running.pipeline, "item", "K")
     assert not [item.key for item in site.running.node.items("~hub/e/") if b"ada" in item.value]
 
 

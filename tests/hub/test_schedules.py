@@ -3,13 +3,14 @@
 import pytest
 
 import crdtsync
-from crdtsync.hub.edits import snapshots as history
-from crdtsync.hub.edits.edit import EXISTS, IGNORED, NEVER
-from crdtsync.hub.edits.link import Intent, Link, Rules
-from crdtsync.hub.edits.snapshots import History, OwnWrite
-from crdtsync.hub.inbound import intake
-from crdtsync.hub.merge import merger as merge
-from crdtsync.hub.outbound import planning as outbound
+from crdtsync.hub.inbound import reporting
+from crdtsync.hub.links import snapshots
+from crdtsync.hub.links.edit import EXISTS, IGNORED, NEVER, Rules
+from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.links.snapshots import History, OwnWrite
+from crdtsync.hub.merge import merger, publishing, service_edits
+from crdtsync.hub.outbound import items, two_way
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
 
 SEEDS = 200
@@ -20,7 +21,7 @@ NEW_IN_A_SHOP = {"new", "turns", "coarse", "compares", "log", "kills", "lossy"}
 def schedules(monkeypatch):
     """`schedules(seeds, hazards)` makes them one by one, on one node and with a simulated clock."""
     clock = Clock()
-    for module in (intake, merge, outbound):
+    for module in (reporting, merger, publishing, service_edits, two_way):
         monkeypatch.setattr(module, "time", clock)
     with crdtsync.open(None) as node:
         yield lambda seeds, hazards=None: (Schedule(node, clock, seed, hazards) for seed in seeds)
@@ -194,12 +195,14 @@ def never_read_again(patch):
 
 
 def write_all_fields(patch):
-    write = outbound.TwoWay._write
-    patch.setattr(outbound.TwoWay, "_write", lambda self, *a: write(self, *a[:3], a[2], a[4]))
+    item_for = items.item_for
+    patch.setattr(
+        items, "item_for", lambda mapper, key, record, values, _: item_for(mapper, key, record, values, values)
+    )
 
 
 def keep_edits_of_deleted_records(patch):
-    candidates_of = merge.candidates_of
+    candidates_of = merger.candidates_of
 
     def unfiltered(merged, sources, name):
         deleted_at, merged.deleted_at = merged.deleted_at, NEVER
@@ -207,12 +210,13 @@ def keep_edits_of_deleted_records(patch):
         merged.deleted_at = deleted_at
         return found
 
-    patch.setattr(merge, "candidates_of", unfiltered)
+    for module in (merger, service_edits):
+        patch.setattr(module, "candidates_of", unfiltered)
 
 
 def prune_without_folding(patch):
     def prune(self, *_, **__):
-        del self.moments[: -history.VERSIONS_KEPT]
+        del self.moments[: -snapshots.VERSIONS_KEPT]
 
     patch.setattr(History, "prune", prune)
 

@@ -5,9 +5,10 @@ import time
 import pytest
 
 from crdtsync.hub import state
-from crdtsync.hub.commit.work import Work
+from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.inbound.intake import Intake, Origin
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.pages import Origin
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 ITEMS = (
@@ -87,7 +88,7 @@ def test_an_order_that_is_cancelled_after_a_crash_returns_its_stock(hub, systems
         )
 
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-        patch.setattr(Work, "commit", lambda work: 1 / 0)  # the hub dies right after posting
+        patch.setattr(Committer, "commit", lambda *_, **__: 1 / 0)  # the hub dies right after posting
         order(1, 3)
     assert running.node.get("item:K")["stock"] == 7
     order(2, 0)

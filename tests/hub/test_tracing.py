@@ -13,9 +13,9 @@ import urllib3
 import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub import Event, Flow, Result, Write, codec, state
-from crdtsync.hub.commit import queues
 from crdtsync.hub.connectors import messages, sqs
 from crdtsync.hub.connectors.httpclient import HttpClient
+from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.tracing import settings, tracer
 from tests.hub.helpers import flow, ready, rows, system, until
@@ -126,7 +126,7 @@ def test_a_trace_goes_on_through_the_node_that_merges(collector, crdtsync_cluste
         assert len({span.resource["service.instance.id"] for span in collector.spans() if span.trace == trace}) == 2
 
 
-@pytest.mark.parametrize("source", ["Log", "Shop"])  # the fast path of mirrors, and the general one
+@pytest.mark.parametrize("source", ["Log", "Shop"])  # settled records, and expanded ones
 def test_coalesced_edits_and_batches_have_links(collector, hub, systems, source):
     text = head(collector) + system("erp", source) + system("cache") + flow("erp", "in") + flow("cache", "out")
     running = ready(hub(text))

@@ -10,8 +10,8 @@ import pytest
 from crdtsync.hub import state
 from crdtsync.hub.connectors.standard_webhooks import Verifier
 from crdtsync.hub.operations import views
-from crdtsync.hub.runtime.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
+from crdtsync.hub.worker import Worker
 from tests.hub.test_operations import KEY
 from tests.hub.test_sync import TWO_WAY
 from tests.system.integration.waiting import until

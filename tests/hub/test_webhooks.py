@@ -10,8 +10,8 @@ import urllib3
 import crdtsync
 from crdtsync.errors import ListenFailed
 from crdtsync.hub import parse, state
-from crdtsync.hub.inbound import sources, webhooks
-from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.inbound import inbox, webhooks
+from crdtsync.hub.pipeline import Pipeline
 from tests.hub.helpers import flow, ready, system, until
 
 
@@ -115,9 +115,9 @@ def test_the_inbox_waits_a_bounded_time_while_the_receiver_is_busy(pipeline, mon
         pipeline.receiving_cpu += seconds * shares[len(slept)]
         slept.append(seconds)
 
-    monkeypatch.setattr(sources, "time", SimpleNamespace(monotonic=lambda: sum(slept)))
+    monkeypatch.setattr(inbox, "time", SimpleNamespace(monotonic=lambda: sum(slept)))
     worker = SimpleNamespace(sleep=sleep, stopping=False)
-    sources.Source(pipeline, "shop")._yield_to_receiver(worker, 4.5 * sources.BURST_PROBE)
+    inbox.yield_to_receiver(pipeline, worker, 4.5 * inbox.BURST_PROBE)
     assert len(slept) == probes
 
 

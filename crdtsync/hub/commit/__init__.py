@@ -1,1 +1,12 @@
-"""The commit stage: writes a page's effects to the store."""
+"""Stage 5, commit: writes a unit of work to the store.
+
+What belongs to one record is always in one batch: its map, its sync state, its conflicts and its entries in the change
+log.  A source's position is in the last batch.  After a crash the page is therefore read again, and the part of it that
+was stored changes nothing.
+
+| module      | job                                                                    |
+|-------------|------------------------------------------------------------------------|
+| `rows`      | turns a changed record into rows, in the settled form if it fits       |
+| `batches`   | writes the rows, the maps and the change log                           |
+| `followers` | spares this node's own readers of the feed from reading a batch back   |
+"""

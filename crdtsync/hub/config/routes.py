@@ -8,9 +8,9 @@ import msgspec
 
 from crdtsync.hub import state
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.edits.edit import EXISTS, IGNORED, NO_DELETES
-from crdtsync.hub.edits.link import Rules
-from crdtsync.hub.mapping.mapper import Fields, Mapper
+from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_DELETES, Rules
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Flow, HubConfig
 

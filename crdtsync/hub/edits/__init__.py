@@ -1,1 +1,12 @@
-"""The stage that finds a system's edits among its snapshots."""
+"""Stage 3, find edits: compares each reading with what its system had, to tell edits from echoes and repeats.
+
+The rules for one record in one system are in `links/`.  This package applies them to a page.
+
+| module      | job                                                                |
+|-------------|--------------------------------------------------------------------|
+| `stage`     | gives each reading to the reader of its flow                       |
+| `records`   | finds a reading's records, and shows its snapshot to their links   |
+| `settled`   | the same for a settled record, without expanding it                |
+| `movements` | posts the lines of a document, such as an order, to ledgers        |
+| `aliases`   | finds records by a system's own ids, for events that carry no key  |
+"""

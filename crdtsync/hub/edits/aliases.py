@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from crdtsync.hub import state
-from crdtsync.hub.commit.work import Work
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
+from crdtsync.hub.records.work import Work
 
 KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
 

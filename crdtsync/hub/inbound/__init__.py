@@ -1,1 +1,15 @@
-"""The read stage: brings each system's events in, durably."""
+"""Stage 1, read: brings each system's events in, durably, and runs each page through the next four stages.
+
+| module       | job                                                                 |
+|--------------|---------------------------------------------------------------------|
+| `source`     | the threads that read one system                                    |
+| `streams`    | follows a connector's stream, and polls                             |
+| `backfills`  | reads all records of a flow                                         |
+| `webhooks`   | answers webhooks, once their events are in the system's inbox       |
+| `inbox`      | takes events and requests from the inbox                            |
+| `arrivals`   | dates a page's events, and recognises repeats                       |
+| `intake`     | runs a page through the stages                                      |
+| `quarantine` | sets aside the events that cannot be applied                        |
+| `reporting`  | the event log's entries and the statistics of a page                |
+| `remapping`  | adapts a flow's links to fields that it reads in a new way          |
+"""

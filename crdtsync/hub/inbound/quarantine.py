@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Sequence
 
 from crdtsync.hub import state
-from crdtsync.hub.commit import dead_letters, queues
-from crdtsync.hub.commit.work import Work
-from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
-from crdtsync.hub.mapping.validation import Invalid
-from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.logs import dead_letters, queues
+from crdtsync.hub.pages import Arrival, Invalid, Summary
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import Flow
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -36,17 +37,25 @@ class Quarantine:
                 "with `crdtsync hub dlq list`, then replay or drop them."
             )
 
-    def add(
-        self, work: Work, route: Route | None, event: Event, error: Invalid, *,
-        received: float, correlation: str, attempts: int, baseline: bool, trace: str,
-    ) -> None:  # fmt: skip
-        flow, reason = route.flow if route else None, self._pipeline.config.redact(str(error))[:2000]
+    def add(self, work: Work, summaries: Sequence[Summary]) -> None:
+        """Add a dead letter for each flow that refused an event, or one for an event that cannot be read at all."""
+        for summary in summaries:
+            if summary.outcome != "quarantined":
+                continue
+            arrival, findings = summary.arrival, summary.findings
+            if arrival.event.error:
+                flow = findings[0].reading.flow if len(findings) == 1 else None
+                self._add(work, flow, arrival, Invalid(arrival.event.error))
+                continue
+            for finding in findings:
+                if finding.error is not None:
+                    self._add(work, finding.reading.flow, arrival, finding.error)
+
+    def _add(self, work: Work, flow: Flow | None, arrival: Arrival, error: Invalid) -> None:
+        event, origin = arrival.event, arrival.origin
+        reason = self._pipeline.config.redact(str(error))[:2000]
         try:
-            key = (route.mapper.key(event.data) if route and not route.flow.movements else None) or ""
-        except Invalid:
-            key = ""
-        try:
-            payload = queues.seal_events([queues.pack_event(event, trace)], self._cipher)
+            payload = queues.seal_events([queues.pack_event(event, arrival.trace)], self._cipher)
         except (TypeError, ValueError) as problem:
             payload, reason = None, f"{reason} The event cannot be kept for a replay: {problem}"
         content = ascii(event.id or (event.data, event.deleted, event.error))
@@ -55,9 +64,28 @@ class Quarantine:
             self._count += 1
             self._warn(f"{flow.name if flow else self._system}: quarantined an event as dead letter {id}: {reason}")
         work.early[state.DEAD_LETTERS + id] = dead_letters.letter(
-            id, "event", self._system, flow, key=key, reason=reason, attempts=attempts + 1, time=received,
-            correlation=correlation, waits_for=error.waits_for, payload=payload, baseline=baseline,
-        )  # fmt: skip
+            id,
+            "event",
+            self._system,
+            flow,
+            key=self._key(flow, event),
+            reason=reason,
+            attempts=origin.attempts + 1,
+            time=origin.received,
+            correlation=arrival.correlation,
+            waits_for=error.waits_for,
+            payload=payload,
+            baseline=origin.baseline,
+        )
+
+    def _key(self, flow: Flow | None, event: Event) -> str:
+        """Of the event's record, if that can be told."""
+        if flow is None or flow.movements:
+            return ""
+        try:
+            return self._pipeline.routes[flow.name].mapper.key(event.data) or ""
+        except Invalid:
+            return ""
 
     def _warn(self, message: str) -> None:
         minute = int(time.monotonic() // 60)

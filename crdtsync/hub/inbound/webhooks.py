@@ -11,10 +11,11 @@ from urllib.parse import parse_qsl
 from crdtsync import errors, threads
 from crdtsync.asgi import Message, Receive, Send
 from crdtsync.hub import jsontext
-from crdtsync.hub.commit import queues
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Receipt, Request
-from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.connector_faults import ConnectorBug, check_receipt, describe
+from crdtsync.hub.logs import queues
+from crdtsync.hub.pipeline import Pipeline
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -174,6 +175,7 @@ class WebhookApp:
     async def _receive(self, system: str, request: Request) -> Receipt:
         try:
             receipt = self._connectors[system].receive(request)
+            check_receipt(receipt)
             for event in receipt.events:
                 if event.time is None:  # its only order is that of arrival
                     event.time = self._last_time = max(time.time(), self._last_time + 1e-6)
@@ -182,8 +184,12 @@ class WebhookApp:
             packed = spans.packed() if spans else [queues.pack_event(event) for event in receipt.events]
         except queues.TooLarge as error:
             return _refusal(413, str(error))
+        except ConnectorBug as error:
+            log.error("%s: the connector has a bug: %s", system, error)
+            return _refusal(500, "The connector has a bug. The hub's log has the details.")
         except Exception as error:
-            log.warning("%s: cannot read a webhook: %s", system, type(error).__name__)
+            place = describe(error).partition(": ")[0]  # the message may quote personal data
+            log.warning("%s: cannot read a webhook: %s", system, place)
             return _refusal(400, "The body does not have the form that this system sends.")
         receipt = await self._keep(system, packed, receipt)
         if spans:

@@ -8,58 +8,13 @@ from decimal import Decimal
 from typing import Any
 from urllib.parse import unquote
 
-from crdtsync.hub import codec, expressions
+from crdtsync.hub import expressions
 from crdtsync.hub.expressions import MISSING
-from crdtsync.hub.mapping.validation import Invalid
-from crdtsync.hub.mapping.values import SIMPLE, converter, plain
-from crdtsync.hub.pii import Cipher
-from crdtsync.hub.spec import Entity, Flow
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.values import plain
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.state import KEY_BYTES_MAX
-
-RECORD_BYTES_MAX = 128 << 10  # the sync state holds several copies of a record in one row
-
-
-class Fields:
-    """Types and encrypts the values of one entity."""
-
-    def __init__(self, entity: Entity, cipher: Cipher | None) -> None:
-        self.entity, self.cipher = entity, cipher
-        self.converters = {name: converter(field) for name, field in entity.fields.items()}
-        self.personal = frozenset(name for name, field in entity.fields.items() if field.pii)
-        self.ledgers = frozenset(name for name, field in entity.fields.items() if field.merge == "ledger")
-        self._typed = {name for name, convert in self.converters.items() if convert is not plain}
-
-    def convert(self, values: dict[str, Any]) -> dict[str, Any]:
-        """Convert in place.  Raises Invalid."""
-        untouched = self._typed.isdisjoint(values) and SIMPLE.issuperset(map(type, values.values()))
-        for name, value in () if untouched else values.items():
-            if name in self._typed or type(value) not in SIMPLE:
-                try:
-                    values[name] = self.converters.get(name, plain)(value)
-                except ValueError as error:
-                    shown = "The value" if name in self.personal else f"The value {value!r:.80}"
-                    raise Invalid(f"{shown} of `{name}` is {error}.") from None
-        try:
-            size = len(codec.pack(values))
-        except (TypeError, ValueError):
-            raise Invalid("The record has text that is not valid Unicode.") from None
-        if size > RECORD_BYTES_MAX:
-            raise Invalid(f"The record takes {size:,} bytes; the limit is {RECORD_BYTES_MAX:,}. Map fewer fields.")
-        return values
-
-    def seal(self, key: str, values: dict[str, Any]) -> dict[str, Any]:
-        """The values with the personal fields encrypted."""
-        values = dict(values) if self.personal else values
-        for name in self.personal:
-            if self.cipher and values.get(name) is not None:
-                values[name] = self.cipher.seal(self.cipher.unseal(values[name]), f"{self.entity.name}:{key}/{name}")
-        return values
-
-    def unseal(self, values: Mapping[str, Any]) -> dict[str, Any]:
-        """A copy in clear text."""
-        if self.cipher is None:
-            return dict(values)
-        return {name: self.cipher.unseal(value) for name, value in values.items()}
 
 
 class Mapper:
@@ -73,12 +28,16 @@ class Mapper:
         self._only_key = self._key_paths[0][0] if list(map(len, self._key_paths)) == [1] else None  # a single column
         self._getters = [(name, expressions.getter(path)) for name, path in flow.map.items()]
         self._paths = {name: expressions.plain_path(path) or () for name, path in flow.map.items()}
+        # The column of each field, if the map only renames columns.
+        flat = all(len(path) == 1 for path in self._paths.values())
+        self._columns = {name: path[0] for name, path in self._paths.items()} if flat else {}
         self._where = expressions.predicate(flow.where) if flow.where else None
         self._transform = expressions.function(flow.transform) if flow.transform and flow.inbound else None
         outward = flow.transform_out if flow.inbound else flow.transform
         self._transform_out = expressions.function(outward) if outward else None
         self._withheld = {*flow.read_only, *(() if flow.pii else fields.personal)}
-        self._names: set[str] = set()
+        self._names: set[str] = set()  # of the last record that was read; they are valid
+        self._sent: set[str] = set()  # the fields that the flow wrote of the last record
 
     def _call(self, what: str, call: Callable[..., Any], *arguments: Any) -> Any:
         try:
@@ -124,7 +83,9 @@ class Mapper:
 
     def read(self, data: dict[str, Any]) -> dict[str, Any] | None:
         """The typed fields that the data has, in clear text; None if the transform drops it.  Raises Invalid."""
-        if self._getters:
+        if self._columns and type(data) is dict:
+            values = {name: data[column] for name, column in self._columns.items() if column in data}
+        elif self._getters:
             values = self._call("map", self._mapped, data)
         elif declared := self.fields.converters:
             values = {name: data[name] for name in declared if name in data and name not in self._key_columns}
@@ -176,7 +137,11 @@ class Mapper:
 
     def select(self, values: Mapping[str, Any]) -> dict[str, Any]:
         """The fields that the flow writes."""
-        return {name: value for name, value in values.items() if self.sends(name)}
+        if self._sent.issuperset(values):
+            return dict(values)
+        selected = {name: value for name, value in values.items() if self.sends(name)}
+        self._sent = set(selected)
+        return selected
 
     def shape(self, values: dict[str, Any]) -> dict[str, Any]:
         """Selected fields in the system's shape and in clear text.  Raises Invalid."""
@@ -187,6 +152,8 @@ class Mapper:
                 raise Invalid(str(error)) from None
         if not self._paths:
             return values
+        if self._columns:
+            return {self._columns[name]: value for name, value in values.items()}
         data: dict[str, Any] = {}
         for name, value in values.items():
             expressions.put(data, self._paths[name], value)

@@ -12,15 +12,8 @@ from typing import Any
 import jsonschema_rs
 
 from crdtsync.hub import expressions
+from crdtsync.hub.pages import Invalid
 from crdtsync.hub.spec import Entity
-
-
-class Invalid(Exception):
-    """An event or a record that cannot be used.  The message says why, and holds no personal data."""
-
-    def __init__(self, reason: str, *, waits_for: str = "") -> None:
-        super().__init__(reason)
-        self.waits_for = waits_for  # the record whose arrival would make it valid
 
 
 def load_schema(path: Path) -> Any:

@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from crdtsync.hub.edits.edit import ordered
+from crdtsync.hub.links.edit import ordered
 from crdtsync.hub.spec import Field
 
 DEPTH_MAX = 24

@@ -1,1 +1,15 @@
-"""The merge stage: computes a record from the edits of all systems."""
+"""Stage 4, merge: computes a record from the last edit of each system, and notes what changed for the change log.
+
+One node at a time merges, so nodes never fight over a field.
+
+| module          | job                                                                  |
+|-----------------|----------------------------------------------------------------------|
+| `merger`        | merges an expanded record                                            |
+| `settled`       | merges edits that win without a conflict into a settled record       |
+| `candidates`    | the edits that compete for a field                                   |
+| `policies`      | which of them wins                                                   |
+| `conflicts`     | the conflict log, and the conflicts that wait for a person           |
+| `service_edits` | finds the edits that services have made through the store's API      |
+| `ledgers`       | counts and levels of stock                                           |
+| `publishing`    | gives a changed record a version, and its entries in the change log  |
+"""

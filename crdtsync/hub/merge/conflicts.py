@@ -11,10 +11,11 @@ import time
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.commit.work import Record
-from crdtsync.hub.edits.edit import INITIAL
+from crdtsync.hub.links.edit import INITIAL
+from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.merge.policies import Candidate
-from crdtsync.hub.runtime.stats import Stats
+from crdtsync.hub.records.merged import ConflictMark
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 from crdtsync.hub.state import State
 
@@ -35,7 +36,7 @@ class Conflicts:
 
     def logged(self, record: Record, name: str, candidates: list[Candidate]) -> bool:
         """Whether a policy has already decided between these very edits."""
-        return name in record.merged.conflicts and record.merged.conflicts[name][0] == _id(record, name, candidates)
+        return name in record.merged.conflicts and record.merged.conflicts[name].id == _id(record, name, candidates)
 
     def log(self, record: Record, name: str, field: Field, candidates: list[Candidate], winner: Candidate) -> None:
         """Log a conflict that the policy has decided, once."""
@@ -44,14 +45,14 @@ class Conflicts:
             row = self._new(record, name, field, id, "concurrent", candidates)
             row |= {"value": winner.value, "winner": winner.system, "status": "merged", "closed": row["time"]}
             record.rows[state.CLOSED_CONFLICTS + id] = row
-            record.merged.conflicts[name], record.merged_changed = [id, ""], True
+            record.merged.conflicts[name], record.merged_changed = ConflictMark(id, ""), True
 
     def open(
         self, record: Record, name: str, field: Field, kind: str, candidates: list[Candidate], reason: str = ""
     ) -> None:
         """Put a conflict in the queue, or bring the field's open conflict up to date."""
         row = self._open_row(record, name)
-        since = record.merged.conflicts[name][2] if row else candidates[-2:][0].time
+        since = record.merged.conflicts[name].since if row else candidates[-2:][0].time
         if row is None:
             id = state.digest(state.unique_id())[:12]
             row = self._new(record, name, field, id, kind, candidates)
@@ -63,7 +64,7 @@ class Conflicts:
             "kind": kind,
             "reason": reason,
         }
-        record.merged.conflicts[name], record.merged_changed = [row["id"], kind, since], True
+        record.merged.conflicts[name], record.merged_changed = ConflictMark(row["id"], kind, since), True
 
     def close(self, record: Record, name: str, status: str, value: Any, *, by: str = "", reason: str = "") -> None:
         """Move the field's open conflict, if any, to the log.  `status` is `resolved` or `lapsed`."""
@@ -72,12 +73,12 @@ class Conflicts:
             record.rows[state.OPEN_CONFLICTS + row["id"]] = None
             record.rows[state.CLOSED_CONFLICTS + row["id"]] = row | outcome
         if record.merged.open_conflict(name):
-            record.merged.conflicts[name][1], record.merged_changed = "", True
+            record.merged.conflicts[name].kind, record.merged_changed = "", True
 
     def _open_row(self, record: Record, name: str) -> dict[str, Any] | None:
         if not record.merged.open_conflict(name):
             return None
-        key = state.OPEN_CONFLICTS + record.merged.conflicts[name][0]
+        key = state.OPEN_CONFLICTS + record.merged.conflicts[name].id
         row: dict[str, Any] | None = record.rows.get(key) or self._rows.get(key)
         return row
 
@@ -88,6 +89,6 @@ class Conflicts:
         return {
             "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": kind, "policy": field.merge,
             "sides": sides_of(candidates), "value": None, "winner": "", "time": time.time(),
-            "correlation": record.correlation, "priority": field.priority, "deadline": None, "level": 0,
+            "correlation": record.cause.correlation, "priority": field.priority, "deadline": None, "level": 0,
             "status": "open", "closed": None, "by": "", "reason": "",
         }  # fmt: skip

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from crdtsync.hub import expressions
-from crdtsync.hub.edits.edit import INITIAL, ordered, total
+from crdtsync.hub.links.edit import INITIAL, ordered, total
 from crdtsync.hub.spec import Field
 
 RESOLUTION = "resolution"  # the link of a person's choice
@@ -24,6 +24,21 @@ class Candidate(NamedTuple):
 
 
 Policy = Callable[[list[Candidate]], Candidate]
+
+
+class Policies:
+    """The policy of each field of an entity.  A field that is not listed has the default."""
+
+    def __init__(self, fields: Mapping[str, Field]) -> None:
+        self._fields, self._default = fields, Field()
+        self._policies = {name: policy_of(field) for name, field in fields.items()}
+
+    def field(self, name: str) -> Field:
+        return self._fields.get(name, self._default)
+
+    def choose(self, name: str, candidates: list[Candidate]) -> Candidate:
+        """Raises whatever a policy of the user's raises."""
+        return self._policies.get(name, _last)(candidates)
 
 
 def policy_of(field: Field) -> Policy:

@@ -6,18 +6,19 @@ import time
 from typing import Any
 
 from crdtsync.hub import jsontext, state
-from crdtsync.hub.commit import queues
-from crdtsync.hub.commit.dead_letters import delivery_id
-from crdtsync.hub.edits.link import Link
-from crdtsync.hub.mapping.mapper import Fields
-from crdtsync.hub.mapping.validation import Invalid
-from crdtsync.hub.merge.merged import Merged
+from crdtsync.hub.logs import queues
+from crdtsync.hub.logs.dead_letters import delivery_id
+from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
+from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pii import Cipher
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
@@ -164,8 +165,8 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
     if not is_key(key):
         raise Rejected(f"A key is text of 1 to {state.KEY_BYTES_MAX} bytes.")
 
-    def merged() -> Merged:
-        return Merged.unpack(store.rows.packed(state.merged_prefix(entity), [key])[0])
+    def merged() -> Published:
+        return read_published(store.rows.packed(state.merged_prefix(entity), [key])[0])
 
     before = merged().version
     if not (before or unknown or any(views.dead_letters(store, entity=entity, key=key))):
@@ -198,7 +199,8 @@ def _place(flow: FlowInfo, status: str, detail: str = "") -> Row:
 
 def _erasure(store: State, flow: FlowInfo, key: str, until: str) -> Row:
     if flow.two_way:
-        waiting = Link.unpack(store.rows.packed(flow.links, [key])[0]).exists
+        work = Work(store)
+        waiting = work.link(work.record(flow.entity, key), flow.links).exists
     else:
         waiting = backlog(store, queues.outbox(flow.name), until)[0] > 0
     if letter := store.rows.get(state.DEAD_LETTERS + delivery_id(flow, key)):

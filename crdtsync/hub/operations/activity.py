@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from typing import Any
 
+from crdtsync.hub.logs import metrics
+from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations.reading import instant
-from crdtsync.hub.runtime import metrics
-from crdtsync.hub.runtime.stats import Totals
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]

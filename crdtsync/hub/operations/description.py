@@ -7,7 +7,8 @@ from typing import Any
 import msgspec
 
 from crdtsync.hub import state
-from crdtsync.hub.mapping.mapper import Fields, Mapper
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, Field, Flow

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.commit import queues
+from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.reading import backlog, wait_until
 from crdtsync.hub.operations.views import stored_letter

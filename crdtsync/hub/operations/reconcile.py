@@ -13,22 +13,25 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.errors import CrdtsyncError
-from crdtsync.hub import codec, state
-from crdtsync.hub.commit import queues
+from crdtsync.hub import codec
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
-from crdtsync.hub.edits.link import Link
-from crdtsync.hub.mapping.validation import Invalid
-from crdtsync.hub.merge.merged import Merged
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparing import same
 from crdtsync.hub.operations.description import check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import chunks, record_keys, shown
 from crdtsync.hub.operations.sides import Difference, Side, side_of
+from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pii import Cipher
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.state import State
 
@@ -130,10 +133,9 @@ class Reconciler:
             asked = time.time()
 
     def _states(self, side: Side, keys: list[str]) -> Iterator[tuple[str, Merged, Link]]:
-        records = self._store.rows.packed(state.merged_prefix(side.flow.entity), keys)
-        links = self._store.rows.packed(side.route.links, keys) if side.flow.inbound else [None] * len(keys)
-        for key, merged, link in zip(keys, map(Merged.unpack, records), links, strict=True):
-            yield key, merged, Link.unpack(link, merged.mirrored)
+        work = Work(self._store)
+        for record in work.records(side.flow.entity, keys):
+            yield record.key, record.merged, work.link(record, side.route.links) if side.flow.inbound else Link()
 
     # -- against the store
 
@@ -273,6 +275,4 @@ class Reconciler:
         """Whether a system's value is the store's, or its own form of that."""
         ((_, merged, link),) = self._states(side, [key])
         found = side.route.mapper.fields.seal(key, {name: values[name]})
-        return name in merged.values and dataclasses.replace(link, known=found, pending={}).has(
-            name, merged.values[name]
-        )
+        return name in merged.values and replace(link, known=found, pending={}).has(name, merged.values[name])

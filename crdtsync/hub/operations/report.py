@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Any
 
+from crdtsync.hub.logs import metrics
+from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations.status import queue_sizes
-from crdtsync.hub.runtime import metrics
-from crdtsync.hub.runtime.stats import Totals
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any, NamedTuple
+
+from msgspec.structs import replace
 
 from crdtsync.hub import expressions
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.edits.link import Link
-from crdtsync.hub.mapping.validation import Invalid
-from crdtsync.hub.merge.merged import Merged
+from crdtsync.hub.links.link import Link
 from crdtsync.hub.operations.comparing import same
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.records.merged import Merged
 
 
 class Difference(NamedTuple):
@@ -74,7 +75,7 @@ class Side:
         if not link.exists and self.writer is None:
             return [Difference("extra")]
         fields, found = self.route.mapper.fields, []
-        present = dataclasses.replace(link, known=fields.seal(key, values), pending={})
+        present = replace(link, known=fields.seal(key, values), pending={})
         for name, value in values.items():
             written = self.writer and self.writer.mapper.sends(name) and name in merged.values and not merged.held(name)
             expected = merged.values[name] if written else link.known.get(name)

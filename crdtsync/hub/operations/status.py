@@ -7,7 +7,8 @@ from collections import Counter
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.commit import queues
+from crdtsync.hub.logs import cursors, queues
+from crdtsync.hub.logs.cursors import Lag
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.reading import backlog, instant
 from crdtsync.hub.runtime.roles import MERGE
@@ -56,6 +57,17 @@ def queue_sizes(store: State) -> Row:
     return {name: sum(1 for _ in store.bucket.keys(prefix)) for name, prefix in prefixes.items()}
 
 
+def outbound_lags(store: State, hub: Description) -> dict[str, Lag]:
+    """By flow, for those that have begun to deliver."""
+    consumers, lags = {info.name: info for info in store.node.consumers(bucket=store.name)}, {}
+    for flow in hub.flows:
+        if flow.outbound and (cursor := cursors.load(store, flow.name, flow.fingerprint)) is not None:
+            lags[flow.name] = cursors.lag(store, cursor)
+        elif (info := consumers.get(flow.consumer)) is not None:
+            lags[flow.name] = Lag(info.lag, info.committed_seconds_ago if info.lag else 0)
+    return lags
+
+
 def status(store: State) -> Row:
     """Nodes, systems, flows (one row for each direction), conflicts and dead letters.
 
@@ -65,7 +77,7 @@ def status(store: State) -> Row:
     places = [(row["system"], row["flow"], row["kind"]) for _, row in store.rows.items(state.DEAD_LETTERS)]
     letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
     conflicts = [(row["entity"], row["deadline"]) for _, row in store.rows.items(state.OPEN_CONFLICTS)]
-    cursors = {info.name: info for info in store.node.consumers(bucket=store.name)}
+    lags = outbound_lags(store, hub)
     systems, flows = [], []
     for name, system in hub.systems.items():
         node, (inbox, oldest) = runner_of(beats, name), backlog(store, queues.inbox(name))
@@ -77,7 +89,7 @@ def status(store: State) -> Row:
             if flow.inbound:
                 flows.append(_inbound(store, flow, beat, inbox, oldest) | {"dead_letters": letters[flow.name, "event"]})
             if flow.outbound:
-                row = _outbound(store, flow, beat, cursors.get(flow.consumer))
+                row = _outbound(store, flow, beat, lags.get(flow.name))
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
     found = {
         "bucket": store.name,
@@ -90,7 +102,7 @@ def status(store: State) -> Row:
         "dead_letters": letters.total(),
     }
     problems = _problems(hub, beats, flows)
-    return {"healthy": not problems, "problems": problems, "warnings": _warnings(found), **found}
+    return {"healthy": not problems, "problems": problems, "warnings": _warnings(found, beats), **found}
 
 
 def _node(name: str, beat: Row) -> Row:
@@ -121,17 +133,14 @@ def _inbound(store: State, flow: FlowInfo, beat: Row, inbox: int, oldest: float 
     return row | {"lag": inbox, "freshness": round(max(0, *ages), 3) if workers["inbox"] else None}
 
 
-def _outbound(store: State, flow: FlowInfo, beat: Row, cursor: Any) -> Row:
+def _outbound(store: State, flow: FlowInfo, beat: Row, lag: Lag | None) -> Row:
     """Its freshness is 0 without a backlog, and otherwise the time since it last made progress."""
     worker = beat["workers"].get(queues.outbox(flow.name))
     row = _flow(store, flow, "out", [worker] if worker else [])
-    if cursor is None:
+    if lag is None:
         return row | {"lag": None, "freshness": None}
     requested, _ = backlog(store, queues.outbox(flow.name))
-    return row | {
-        "lag": cursor.lag + requested,
-        "freshness": round(cursor.committed_seconds_ago, 3) if cursor.lag else 0,
-    }
+    return row | {"lag": lag.changes + requested, "freshness": round(lag.seconds, 3)}
 
 
 def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> list[str]:
@@ -148,9 +157,11 @@ def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> list
     return found
 
 
-def _warnings(found: Row) -> list[str]:
+def _warnings(found: Row, beats: dict[str, Row]) -> list[str]:
     silent = (node for node in found["nodes"] if node["state"] == "silent")
     warnings = [f"The hub on {node['name']} has been silent since {node['heartbeat']}." for node in silent]
+    if outdated := beats.get(runner_of(beats, MERGE), {}).get("outdated"):
+        warnings.append(f"These nodes have yet to run the hub with this version of crdtsync: {', '.join(outdated)}.")
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
         warnings.append(f"Paused: {', '.join(paused)}.")
     if found["overdue_conflicts"]:

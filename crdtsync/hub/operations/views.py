@@ -8,17 +8,19 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from crdtsync.hub import codec, state
-from crdtsync.hub.commit import queues
-from crdtsync.hub.commit.dead_letters import delivery_id
-from crdtsync.hub.commit.event_log import END_OF_TIME, EventLog
-from crdtsync.hub.edits.link import Link
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.logs import metrics, queues
+from crdtsync.hub.logs.dead_letters import delivery_id
+from crdtsync.hub.logs.event_log import END_OF_TIME, EventLog
 from crdtsync.hub.mapping.mapper import Mapper
-from crdtsync.hub.merge.merged import Merged
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reading import chunks, instant, is_key, record_keys, shown
+from crdtsync.hub.operations.status import outbound_lags
 from crdtsync.hub.pii import MASK, is_sealed
-from crdtsync.hub.runtime import metrics
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
@@ -53,37 +55,36 @@ def source_events(
 def sync_state(store: State, *, entity: str = "", key: str = "", system: str = "", status: str = "") -> Iterator[Row]:
     """One row for each record and each system that has it or should have it, in the order of the keys."""
     hub = describe(store)
-    lags = {info.name: info.lag for info in store.node.consumers(bucket=store.name)}
+    lags = outbound_lags(store, hub)
     failed = {name.removeprefix(state.DEAD_LETTERS) for name in store.bucket.keys(state.DEAD_LETTERS + "d")}
     for name in [hub.entity(entity).name] if entity else hub.entities:
         flows = [*hub.writers(name), *(flow for flow in hub.readers(name) if not flow.two_way)]
         flows = [flow for flow in flows if system in ("", flow.system)]
         mappers = {flow.name: hub.mapper(flow) for flow in flows}
         for keys in chunks(filter(is_key, [key]) if key else record_keys(store, name)):
-            records = [Merged.unpack(packed) for packed in store.rows.packed(state.merged_prefix(name), keys)]
+            work = Work(store)
+            records = work.records(name, keys)
             columns = [
-                _link_states(store, flow, mappers[flow.name], keys, records)
+                _link_states(work, flow, mappers[flow.name], records)
                 if flow.inbound or flow.two_way
-                else _target_states(store, flow, keys, records, behind=lags.get(flow.consumer, 1) > 0)
+                else _target_states(store, flow, records, behind=flow.name not in lags or lags[flow.name].changes > 0)
                 for flow in flows
             ]
-            for each, merged, *cells in zip(keys, records, *columns, strict=True):
+            for each, record, *cells in zip(keys, records, *columns, strict=True):
                 for flow, cell in zip(flows, cells, strict=True):
                     if failed and delivery_id(flow, each) in failed:
                         cell = (cell or {"version": None, "last_sync": None}) | {"status": "dead_letter"}
-                    if cell and merged.version and _matches(cell, status=status):
+                    if cell and record.merged.version and _matches(cell, status=status):
                         yield {"entity": name, "key": each, "system": flow.system, "flow": flow.name, **cell}
 
 
-def _link_states(
-    store: State, flow: FlowInfo, mapper: Mapper, keys: list[str], records: list[Merged]
-) -> Iterator[Row | None]:
-    for packed, merged in zip(store.rows.packed(flow.links, keys), records, strict=True):
-        if packed is None and not (flow.outbound and flow.creates and merged.exists):
+def _link_states(work: Work, flow: FlowInfo, mapper: Mapper, records: list[Record]) -> Iterator[Row | None]:
+    for record in records:
+        link = work.link(record, flow.links)
+        if link == Link() and not (flow.outbound and flow.creates and record.merged.exists):
             yield None
         else:
-            link = Link.unpack(packed, merged.mirrored)
-            status = _link_status(flow, mapper, link, merged)
+            status = _link_status(flow, mapper, link, record.merged)
             yield {"version": shown(link.version), "last_sync": instant(link.synced), "status": status}
 
 
@@ -100,14 +101,13 @@ def _link_status(flow: FlowInfo, mapper: Mapper, link: Link, merged: Merged) -> 
     return "pending" if names & sent or link.intent else "differs" if names else "synced"
 
 
-def _target_states(
-    store: State, flow: FlowInfo, keys: list[str], records: list[Merged], *, behind: bool
-) -> Iterator[Row | None]:
+def _target_states(store: State, flow: FlowInfo, records: list[Record], *, behind: bool) -> Iterator[Row | None]:
     """A one-way flow keeps a cursor and no state for each record, so its backlog applies to all of them."""
-    sent: list[Any] = [True] * len(keys)
+    sent: list[Any] = [True] * len(records)
     if flow.where or flow.transform:
-        sent = store.rows.packed(state.SENT, [state.digest(flow.name, key) for key in keys])
-    for merged, was_sent in zip(records, sent, strict=True):
+        sent = store.rows.packed(state.SENT, [state.digest(flow.name, record.key) for record in records])
+    for record, was_sent in zip(records, sent, strict=True):
+        merged = record.merged
         gone = "deleted" if flow.deletes or merged.erased else "differs"
         status = "behind" if behind else gone if not merged.exists else "synced" if was_sent else "filtered"
         yield {"version": merged.version, "last_sync": None, "status": status}

@@ -5,17 +5,18 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.edits.edit import ACCUMULATING, EXISTS
-from crdtsync.hub.edits.link import Link
-from crdtsync.hub.merge.merged import Merged
-from crdtsync.hub.merge.merger import candidates_of
+from crdtsync.hub.links.edit import ACCUMULATING, EXISTS
+from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import instant, is_key, shown
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE, Field
-from crdtsync.hub.state import State
+from crdtsync.hub.state import LinkInfo, State
 
 Row = dict[str, Any]
 
@@ -27,27 +28,27 @@ def why(store: State, name: str) -> Row:
     person) or `part` (of a sum or a union).  A `time` of None stands for a value that a backfill found.
     """
     hub = describe(store)
-    entity, key, merged = _locate(store, hub, name)
-    links: dict[str, list[Any]] = {flow.links: [flow.system, flow.link, True] for flow in hub.readers(entity)}
-    links |= store.rows.get(state.LINKS + entity, {})  # the edits of removed flows still count
-    sources = [
-        (system, link, Link.unpack(store.rows.packed(prefix, [key])[0], merged.mirrored).edits)
-        for prefix, (system, link, merges) in links.items()
-        if merges
+    work = Work(store)
+    record = _locate(work, hub, name)
+    entity, key, merged = record.entity, record.key, record.merged
+    links = {flow.links: LinkInfo(flow.system, flow.link, merged=True) for flow in hub.readers(entity)}
+    links |= store.links(entity)  # the edits of removed flows still count
+    editors = [
+        Editor(link.system, link.name, work.link(record, prefix).edits) for prefix, link in links.items() if link.merged
     ]
-    sources.append((STORE, STORE, merged.store_edits))
+    editors.append(Editor(STORE, STORE, merged.store_edits))
     fields = []
     for field in dict.fromkeys([*hub.entities[entity].fields, *sorted(merged.values)]):
         if field in merged.values or merged.open_conflict(field):
             spec = hub.field(entity, field)
-            row = _field(merged, field, spec, candidates_of(merged, sources, field), _waiting(store, merged, field))
+            row = _field(merged, field, spec, candidates_of(merged, editors, field), _waiting(store, merged, field))
             if decided := _resolution(store, merged, field):
                 row["others"] += _overruled(decided, spec)
                 row["note"] = f"Resolved by {decided['by']}: {decided['reason']}"
             else:
                 row["note"] = _note(store, f"{entity}:{key}", merged, field, spec)
             fields.append(row)
-    source, time = merged.winners.get(EXISTS, ["", None])
+    source, time = _source(merged, EXISTS)
     return {
         "entity": entity, "key": key, "state": "erased" if merged.erased else "exists" if merged.exists else "deleted",
         "source": source, "time": instant(time), "changed": instant(merged.time), "correlation": merged.correlation,
@@ -55,14 +56,11 @@ def why(store: State, name: str) -> Row:
     }  # fmt: skip
 
 
-def _locate(store: State, hub: Description, name: str) -> tuple[str, str, Merged]:
-    prefix, _, rest = name.partition(":")
+def _locate(work: Work, hub: Description, name: str) -> Record:
+    store, (prefix, _, rest) = work.state, name.partition(":")
     places = [(prefix, rest)] if prefix in hub.entities and rest else [(entity, name) for entity in hub.entities]
-    found = [
-        (entity, key, merged)
-        for entity, key in places
-        if is_key(key) and (merged := Merged.unpack(store.rows.packed(state.merged_prefix(entity), [key])[0])).version
-    ]
+    records = [work.record(entity, key) for entity, key in places if is_key(key)]
+    found = [record for record in records if record.merged.version]
     if not found:
         letters = [
             row["id"] for entity, key in places if key for row in views.dead_letters(store, entity=entity, key=key)
@@ -70,18 +68,24 @@ def _locate(store: State, hub: Description, name: str) -> tuple[str, str, Merged
         hint = f"Its events are dead letters: {', '.join(letters[:5])}." if letters else ""
         raise NotFound(f"The hub has no record {name!r}.", hint=hint)
     if len(found) > 1:
-        raise Rejected(f"Several records have this key: {', '.join(f'{e}:{k}' for e, k, _ in found)}. Name one.")
+        raise Rejected(f"Several records have this key: {', '.join(record.name for record in found)}. Name one.")
     return found[0]
+
+
+def _source(merged: Merged, name: str) -> tuple[str, float | None]:
+    """The system and the time of the edit that a field has its value from."""
+    winner = merged.winners.get(name)
+    return ("", None) if winner is None else (winner.system, winner.time)
 
 
 def _waiting(store: State, merged: Merged, name: str) -> set[str]:
     """The systems between whose edits a person has to decide."""
-    conflict = store.rows.get(state.OPEN_CONFLICTS + merged.conflicts[name][0]) if merged.held(name) else None
+    conflict = store.rows.get(state.OPEN_CONFLICTS + merged.conflicts[name].id) if merged.held(name) else None
     return {side["system"] for side in conflict["sides"]} if conflict else set()
 
 
 def _field(merged: Merged, name: str, spec: Field, candidates: list[Candidate], waiting: set[str]) -> Row:
-    value, (source, time) = merged.values.get(name), merged.winners.get(name, ["", None])
+    value, (source, time) = merged.values.get(name), _source(merged, name)
     others = []
     for one in reversed(candidates):
         system, theirs = RESOLUTION if one.link == RESOLUTION else one.system, one.value
@@ -99,15 +103,16 @@ def _field(merged: Merged, name: str, spec: Field, candidates: list[Candidate], 
     return {
         "field": name, "value": shown(value, personal=spec.pii), "source": source, "time": instant(time),
         "policy": f"rank: {' > '.join(spec.order)}" if spec.order else spec.merge, "others": others,
-        "conflict": merged.conflicts[name][0] if merged.open_conflict(name) else "",
+        "conflict": merged.conflicts[name].id if merged.open_conflict(name) else "",
     }  # fmt: skip
 
 
 def _resolution(store: State, merged: Merged, name: str) -> Row | None:
     """The conflict whose resolution gave a field its value, while the log has it."""
-    if merged.winners.get(name, [""])[0] != RESOLUTION or name not in merged.conflicts:
+    source, _ = _source(merged, name)
+    if source != RESOLUTION or name not in merged.conflicts:
         return None
-    row: Row | None = store.rows.get(state.CLOSED_CONFLICTS + merged.conflicts[name][0])
+    row: Row | None = store.rows.get(state.CLOSED_CONFLICTS + merged.conflicts[name].id)
     return row if row and row["status"] == "resolved" else None
 
 
@@ -124,7 +129,7 @@ def _overruled(conflict: Row, spec: Field) -> list[Row]:
 
 def _note(store: State, record: str, merged: Merged, name: str, spec: Field) -> str:
     if kind := merged.open_conflict(name):
-        return f"Conflict {merged.conflicts[name][0]} ({kind}) is open."
+        return f"Conflict {merged.conflicts[name].id} ({kind}) is open."
     if spec.merge == "ledger" and (counted := store.bucket.map(record).ledger(name).counted_at):
         return f"The count of {counted:%Y-%m-%d %H:%M:%S} UTC, plus the movements since."
     return ""

@@ -1,1 +1,13 @@
-"""The plan, write and confirm stages: bring a system up to date."""
+"""Stages 6 to 8, plan, write and confirm: bring a system up to date, a batch at a time.
+
+| module            | job                                                                          |
+|-------------------|------------------------------------------------------------------------------|
+| `delivery`        | the thread of one flow, which runs each batch through the three stages       |
+| `backlog`         | which records are due                                                        |
+| `one_way`         | plans and confirms for a system that is only written to: whole records       |
+| `two_way`         | plans and confirms for a system that is also read: the fields that differ    |
+| `two_way_settled` | the same for a settled record, without expanding it                          |
+| `items`           | builds a write in the system's shape                                         |
+| `writer`          | calls the connector, at the flow's rate                                      |
+| `failures`        | the dead letters of writes that were rejected                                |
+"""

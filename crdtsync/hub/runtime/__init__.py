@@ -1,1 +1,11 @@
-"""What runs the stages: threads, roles and statistics."""
+"""What starts and stops the stages: a hub's roles in its cluster, and their threads.
+
+| module            | job                                                                         |
+|-------------------|-----------------------------------------------------------------------------|
+| `runner`          | the running hub                                                             |
+| `roles`           | which node runs each system, and which one merges                           |
+| `merging`         | on the node that merges: follows services' writes and other nodes' edits    |
+| `requests`        | on that node too: resolves conflicts and erases records, as operators ask   |
+| `reconfiguration` | adapts the stored state to a changed hub file, or refuses the change        |
+| `upgrade`         | moves the stored state from format 1 to format 2                            |
+"""

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import itertools
 import logging
-from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub import state
-from crdtsync.hub.config.routes import Route, consumer_name
-from crdtsync.hub.edits.edit import OLD, VALUE
-from crdtsync.hub.edits.link import Link
-from crdtsync.hub.pii import is_sealed
+from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.logs import cursors
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
-from crdtsync.hub.runtime.pipeline import Pipeline
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -56,7 +53,8 @@ def _forbidden(old: str, was_personal: bool, new: str, personal: bool) -> str:
 
 
 def _has_values(pipeline: Pipeline, entity: str, field: str) -> bool:
-    return any(field in row[5] for _, row in pipeline.state.rows.items(state.merged_prefix(entity)))
+    rows = pipeline.state.bucket.items(state.merged_prefix(entity))
+    return any(field in read_published(row.value).values for row in rows)
 
 
 def publish(pipeline: Pipeline) -> None:
@@ -71,7 +69,8 @@ def publish(pipeline: Pipeline) -> None:
         for route in pipeline.routes.values()
     ]  # fmt: skip
     systems = {name: {"type": system.type, "nodes": system.nodes} for name, system in config.systems.items()}
-    rows.put(state.FORMAT_KEY, state.FORMAT)
+    if rows.get(state.FORMAT_KEY) is None:
+        rows.put(state.FORMAT_KEY, state.FORMAT)
     rows.put(state.CONFIG, {"entities": _plain(config.entities), "systems": systems, "flows": flows})
     for entity, links in pipeline.links.items():
         rows.put(state.LINKS + entity, links)
@@ -86,7 +85,13 @@ def _plain(value: Any) -> Any:
 def drop_leftovers(pipeline: Pipeline) -> None:
     """Remove the cursors and backfills of flows that have gone or changed, so that one that returns starts again."""
     store, routes = pipeline.state, pipeline.routes
-    current = {consumer_name(route) for route in routes.values() if route.flow.outbound}
+    outbound = {name: route for name, route in routes.items() if route.flow.outbound}
+    for name, cursor in cursors.load_all(store).items():
+        if name in outbound and cursor.fingerprint == outbound[name].fingerprint:
+            del outbound[name]  # it reads the change log, and needs no consumer
+        else:
+            store.rows.delete(state.CURSORS + name)
+    current = {consumer_name(route) for route in outbound.values()}
     current |= {name for entity in pipeline.config.entities for name in merging.consumer_names(entity)}
     for info in store.node.consumers(bucket=store.name):
         if info.name.startswith(("hub:", "hub-records:", "hub-links:")) and info.name not in current:
@@ -94,52 +99,3 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     for name, _ in list(store.rows.items(state.BACKFILLS)):
         if name not in routes or not routes[name].flow.inbound:
             store.rows.delete(state.BACKFILLS + name)
-
-
-def convert_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
-    """Adapt a flow's links to fields that it reads in a new way.  Yields between slices; it can be repeated.
-
-    Otherwise the next snapshot would differ from the last in such a field, and count as a fresh edit of it.
-    """
-    flow, fields, rows = route.flow, route.mapper.fields, pipeline.state.rows
-    now: dict[str, list[Any]] = {name: [path, "", False] for name, path in flow.map.items()}
-    now |= {name: [flow.map.get(name, name), spec.type, spec.pii] for name, spec in flow.fields.items()}
-    key = state.READINGS + state.digest(route.links)
-    before = rows.get(key, now)
-    changed = {
-        name: (before.get(name, [name, "", False]), now.get(name, [name, "", False])) for name in {*before, *now}
-    }
-    moved = {name for name, (old, new) in changed.items() if old[0] != new[0] and name in now}
-    retyped = {name for name, (old, new) in changed.items() if old[1:] != new[1:]} - moved
-    keys = iter(pipeline.state.bucket.keys(route.links) if moved or retyped else ())
-    while some := list(itertools.islice(keys, 250)):
-        with pipeline.work() as work:
-            for name in some:
-                record = work.record(flow.entity, name[len(route.links) :])
-
-                def convert(field: str, value: Any, key: str = record.key) -> Any:
-                    value = (
-                        value if is_sealed(value) or field not in fields.converters else fields.converters[field](value)
-                    )
-                    return fields.seal(key, {field: value})[field]
-
-                _convert(work.link(record, route.links), moved, retyped, convert)
-                record.dirty[route.links] = route.rules
-                record.touch(None)
-        yield
-    rows.put(key, now)
-
-
-def _convert(link: Link, moved: set[str], retyped: set[str], convert: Callable[[str, Any], Any]) -> None:
-    link.history = None  # it starts again from what is known
-    for name in (moved | retyped) & link.known.keys():
-        link.written.pop(name, None)
-        link.pending.pop(name, None)
-        try:
-            link.known[name] = convert(name, link.known[name])
-            if (edit := link.edits.get(name)) and not isinstance(edit[VALUE], dict):
-                edit[VALUE], edit[OLD] = convert(name, edit[VALUE]), None
-        except ValueError:
-            del link.known[name]
-        if name in moved:
-            link.known.pop(name, None)

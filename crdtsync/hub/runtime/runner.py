@@ -5,29 +5,33 @@ from __future__ import annotations
 import logging
 import os
 import time
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.asgi import Listener, tls_context
 from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub import state
 from crdtsync.hub.config import load
-from crdtsync.hub.inbound.sources import Source
+from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
 from crdtsync.hub.outbound.delivery import Delivery
-from crdtsync.hub.runtime import merging, reconfiguration
-from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.pipeline import Pipeline, Standing
+from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.roles import MERGE, Roles, heartbeat_interval
-from crdtsync.hub.runtime.worker import Worker
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.tracing.startup import spans_for
 from crdtsync.hub.upkeep import Upkeep
+from crdtsync.hub.worker import Worker
+
+if TYPE_CHECKING:
+    from crdtsync import Node
 
 log = logging.getLogger("crdtsync.hub")
 
 STOP_SECONDS = 5  # a call to a system that takes longer is abandoned; it is repeated after the next start
 
 
-def run(node: Any, config: HubConfig | str | os.PathLike[str]) -> Hub:
+def run(node: Node, config: HubConfig | str | os.PathLike[str]) -> Hub:
     """Start a hub on an open node, from a hub file or its loaded form.  Stop it before closing the node.
 
     Raises ConfigError and ListenFailed.  A system that is down is no error: the hub keeps trying.
@@ -38,14 +42,15 @@ def run(node: Any, config: HubConfig | str | os.PathLike[str]) -> Hub:
 class Hub:
     """A context manager.  `address` is the `host:port` at which it receives webhooks, or empty."""
 
-    def __init__(self, node: Any, config: HubConfig) -> None:
+    def __init__(self, node: Node, config: HubConfig) -> None:
         self.node, self.config, self.pipeline = node, config, Pipeline(node, config, spans_for(config, node.name))
-        self.pipeline.merging = False
+        self.pipeline.stop_merging()
         reconfiguration.check(self.pipeline)
         self._roles = Roles(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending
-        self._alone, self._stopped, self._started = True, False, time.time()
+        self._stopped, self._started = False, time.time()
+        self._outdated: list[str] = []  # the nodes whose hubs cannot read the latest format
         self._apps: list[WebhookApp] = []
         self._server = self._listen()
         self.address = self._server.address if self._server else ""
@@ -122,7 +127,8 @@ class Hub:
         deadline = time.monotonic() + STOP_SECONDS
         for worker in workers:
             worker.join(deadline - time.monotonic())
-        self.pipeline.merging, self._held, self._released = False, {}, {}
+        self._held, self._released = {}, {}
+        self.pipeline.stop_merging()
         if self.pipeline.spans:
             self.pipeline.spans.tracer.close()
 
@@ -134,45 +140,67 @@ class Hub:
             worker.succeeded()
 
     def _beat(self) -> None:
-        wanted = self._roles.wanted(set(self._held))
-        if self._alone != self._roles.alone and MERGE in self._held:
+        wanted, alone = self._roles.wanted(set(self._held)), self._roles.alone
+        if alone != self.pipeline.standing.alone and MERGE in self._held:
             wanted.discard(MERGE)  # to start again with the threads that several hubs need
-        self._alone = self._roles.alone
-        for role in set(self._held) - wanted:
-            log.info("This node stops %s", f"running {role}" if role else "merging")
-            self._released[role] = self._held.pop(role)
-            for worker in self._released[role]:
-                worker.stop()
-        self._released = {role: some for role, some in self._released.items() if not all(w.join(0) for w in some)}
+        self._release(set(self._held) - wanted)
         starting = sorted(wanted - set(self._held) - set(self._released))
-        with self.pipeline.lock:
-            self.pipeline.merging = MERGE in self._held or MERGE in starting
+        roles = {*self._held, *starting}
+        format = self._agree_on_format(merging=MERGE in roles)
+        self.pipeline.take_standing(Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE})))
         for role in starting:
             self._held[role] = self._workers(role)
             for worker in self._held[role]:
                 worker.start()
-            log.log(
-                logging.DEBUG if self._alone else logging.INFO, "This node %s", f"runs {role}" if role else "merges"
-            )
+            log.log(logging.DEBUG if alone else logging.INFO, "This node %s", f"runs {role}" if role else "merges")
         for app in self._apps:
             app.inbox.recount()
         self._write_heartbeat()
+
+    def _release(self, roles: set[str]) -> None:
+        """Stop the threads of these roles, and forget the roles whose threads have ended."""
+        for role in roles:
+            log.info("This node stops %s", f"running {role}" if role else "merging")
+            self._released[role] = self._held.pop(role)
+            for worker in self._released[role]:
+                worker.stop()
+        for role, workers in list(self._released.items()):
+            if all(worker.join(0) for worker in workers):
+                del self._released[role]
+
+    def _agree_on_format(self, *, merging: bool) -> int:
+        """The format of the state.  The node that merges raises it once every hub can read the latest."""
+        store = self.pipeline.state
+        self._outdated = upgrade.outdated_nodes(store) if merging else []
+        stored: int = store.rows.get(state.FORMAT_KEY, state.FORMAT)
+        if merging and stored < state.FORMAT and not self._outdated:
+            upgrade.raise_format(self.pipeline)
+            return state.FORMAT
+        return max(stored, self.pipeline.standing.format)
 
     def _workers(self, role: str) -> list[Worker]:
         pipeline = self.pipeline
         if role == MERGE:
             reconfiguration.drop_leftovers(pipeline)
-            return [*merging.workers(pipeline, alone=self._alone), Worker(pipeline, "upkeep", self._upkeep.run)]
+            upkeep = Worker(pipeline, "upkeep", self._upkeep.run)
+            return [*merging.workers(pipeline), upkeep, Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline))]
         source = Source(pipeline, role)
         routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
         return [*source.workers.values(), *(Delivery(pipeline, route, source).worker for route in routes)]
 
     def _write_heartbeat(self) -> None:
         beat = {
-            "time": time.time(), "started": self._started, "stopped": self._stopped, "address": self.address,
-            "failover_after": self.config.hub.failover_after, "systems": list(self.config.systems),
-            "roles": [*self._held, *self._released], "workers": self.workers(),
-        }  # fmt: skip
+            "time": time.time(),
+            "started": self._started,
+            "stopped": self._stopped,
+            "address": self.address,
+            "failover_after": self.config.hub.failover_after,
+            "systems": list(self.config.systems),
+            "roles": [*self._held, *self._released],
+            "workers": self.workers(),
+            "format": state.FORMAT,
+            "outdated": self._outdated,
+        }
         self.pipeline.state.rows.put(state.HEARTBEATS + self.node.name, beat)
 
     def workers(self) -> dict[str, dict[str, Any]]:

@@ -9,15 +9,22 @@ from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any
 
+from msgspec import Struct
+
 from crdtsync.hub.connector import Event, Write
 
 PARENT, STATE = "traceparent", "tracestate"
 HISTORY_MAX = 8  # contexts that a record keeps for the links of coalesced edits
 
-History = list[list[Any]]  # [version of the record, context], oldest first
-
 # The trace headers of the batch that this thread is writing, for requests that carry several records.
 batch_headers: ContextVar[Mapping[str, str] | None] = ContextVar("batch_headers", default=None)
+
+
+class TraceMark(Struct, array_like=True):
+    """The trace context of an edit, and the version of the record that it led to."""
+
+    version: int
+    context: str
 
 
 def extract(event: Event, carrier: Mapping[str, Any]) -> None:
@@ -37,7 +44,7 @@ def sampled(context: str) -> bool:
     return bool(int(context[53:55], 16) & 1)
 
 
-def extended(history: Sequence[list[Any]], version: int, contexts: list[str]) -> History:
-    """A record's history with the contexts that led to a new version.  Only the last may be unsampled."""
-    entries: History = [*history, *([version, context] for context in contexts)]
-    return [*(entry for entry in entries[:-1] if sampled(entry[1])), entries[-1]][-HISTORY_MAX:]
+def extended(marks: Sequence[TraceMark], version: int, contexts: list[str]) -> list[TraceMark]:
+    """A record's marks, oldest first, with the contexts that led to a new version.  Only the last may be unsampled."""
+    *earlier, last = [*marks, *(TraceMark(version, context) for context in contexts)]
+    return [*(mark for mark in earlier if sampled(mark.context)), last][-HISTORY_MAX:]

@@ -3,54 +3,67 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from opentelemetry.trace import Span, SpanKind
 
 from crdtsync.hub import state
-from crdtsync.hub.commit import queues
-from crdtsync.hub.commit.work import Record, Work
 from crdtsync.hub.connector import Event
+from crdtsync.hub.logs import queues
 from crdtsync.hub.merge.merger import Merger
-from crdtsync.hub.spec import STORE, Flow
+from crdtsync.hub.pages import Arrival, Summary
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import STORE
 from crdtsync.hub.tracing import context
 from crdtsync.hub.tracing.tracer import Tracer, context_of, fail, parse
 
 
 class InboundSpans:
-    def __init__(self, tracer: Tracer, flows: list[Flow]) -> None:
-        self.tracer, self._entities = tracer, {flow.name: flow.entity for flow in flows}
+    def __init__(self, tracer: Tracer) -> None:
+        self.tracer = tracer
 
     def request(self, system: str, headers: Mapping[str, str], events: list[Event]) -> RequestSpans:
         return RequestSpans(self.tracer, system, headers, events)
 
-    def page(self, system: str, origin: str) -> PageSpans:
-        return PageSpans(self.tracer, self._entities, system, origin)
+    def page(self, system: str, arrivals: Sequence[Arrival]) -> PageSpans:
+        """Start a span for each arrival, and give the arrival its context."""
+        return PageSpans(self.tracer, system, arrivals)
 
     def merge(self, merger: Merger, work: Work, record: Record) -> None:
         """Merge a record, and store the context that its deliveries continue."""
-        merged, version, started = record.merged, record.merged.version, time.time_ns()
+        merged, cause, version, started = record.merged, record.cause, record.merged.version, time.time_ns()
         merger.merge(work, record)
         changed = merged.version != version
         # A service's write or a person's decision starts a trace here.  A backfill and a change of the rules do not.
-        starts = changed and (record.resolved or (not record.correlation and record.edited is not None))
-        if not (record.traces or starts):
+        starts = changed and (cause.resolved or (not cause.correlation and record.edited is not None))
+        if not (cause.traces or starts):
             return
-        others = [trace for trace in record.traces if context.sampled(trace)]
-        parent = others.pop() if others else record.traces[-1] if record.traces else ""
+        parent, others = _parent_and_links(cause.traces)
         span = self.tracer.start(f"merge {record.entity}", SpanKind.INTERNAL, parent, others, started)
         if changed:
             merged.traces = context.extended(merged.traces, merged.version, [*others, context_of(span)])
         if span.is_recording():
-            span.set_attributes({
-                "crdtsync.entity": record.entity,
-                "crdtsync.correlation_id": merged.correlation if changed else record.correlation,
-                "crdtsync.outcome": "changed" if changed else "unchanged",
-            } | ({} if parent else {"crdtsync.system": STORE}))  # fmt: skip
-            for key, row in record.rows.items():
-                if row and key.startswith(state.OPEN_CONFLICTS):
-                    span.add_event("conflict", {"crdtsync.conflict.kind": row["kind"]})
+            _describe_merge(span, record, changed=changed, by_service=not parent)
         span.end()
+
+
+def _parent_and_links(traces: list[str]) -> tuple[str, list[str]]:
+    """The newest sampled edit is the parent, and the other sampled ones are links."""
+    sampled = [trace for trace in traces if context.sampled(trace)]
+    *links, parent = sampled or traces[-1:] or [""]
+    return parent, links
+
+
+def _describe_merge(span: Span, record: Record, *, changed: bool, by_service: bool) -> None:
+    span.set_attribute("crdtsync.entity", record.entity)
+    span.set_attribute("crdtsync.correlation_id", record.merged.correlation if changed else record.cause.correlation)
+    span.set_attribute("crdtsync.outcome", "changed" if changed else "unchanged")
+    if by_service:
+        span.set_attribute("crdtsync.system", STORE)
+    for key, row in record.rows.items():
+        if row and key.startswith(state.OPEN_CONFLICTS):
+            span.add_event("conflict", {"crdtsync.conflict.kind": row["kind"]})
 
 
 class RequestSpans:
@@ -84,9 +97,14 @@ class RequestSpans:
 class PageSpans:
     """The `process` spans of a page's events.  As a context manager it ends them, once the page is stored."""
 
-    def __init__(self, tracer: Tracer, entities: dict[str, str], system: str, origin: str) -> None:
-        self._tracer, self._entities, self._system, self._origin = tracer, entities, system, origin
+    def __init__(self, tracer: Tracer, system: str, arrivals: Sequence[Arrival]) -> None:
+        self._system = system
         self._spans: list[Span] = []
+        for arrival in arrivals:
+            parent = f"{arrival.event.traceparent} {arrival.event.tracestate}".strip()
+            span = tracer.start(f"process {system}", SpanKind.CONSUMER, parent)
+            arrival.trace = context_of(span)
+            self._spans.append(span)
 
     def __enter__(self) -> None:
         pass
@@ -97,26 +115,30 @@ class PageSpans:
                 fail(span, kind.__name__)
             span.end()
 
-    def start(self, event: Event) -> str:
-        """Returns the span's context."""
-        parent = f"{event.traceparent} {event.tracestate}".strip()
-        self._spans.append(self._tracer.start(f"process {self._system}", SpanKind.CONSUMER, parent))
-        return context_of(self._spans[-1])
+    def describe(self, summaries: Sequence[Summary]) -> None:
+        """Record what became of each event.  The spans of echoes and of the overlap of polls are dropped."""
+        pairs, self._spans = list(zip(self._spans, summaries, strict=True)), []
+        for span, summary in pairs:
+            event, origin = summary.arrival.event, summary.arrival.origin
+            routine = (event.own or origin.kind == "poll") and summary.outcome not in ("applied", "quarantined")
+            if span.is_recording() and (event.traceparent or not routine):
+                self._describe(span, summary)
+                self._spans.append(span)
 
-    def describe(self, event: Event, correlation: str, status: str, results: list[tuple[str, str]]) -> None:
-        """Record what became of the event that was started last."""
-        span = self._spans[-1]
-        routine = (event.own or self._origin == "poll") and status not in ("applied", "quarantined")
-        if not span.is_recording() or (routine and not event.traceparent):  # echoes, and the overlap of polls
-            self._spans.pop()
-            return
-        flows = [flow for flow, _ in results if flow in self._entities]
-        span.set_attributes({
-            "crdtsync.system": self._system, "crdtsync.flow": ",".join(flows),
-            "crdtsync.entity": ",".join(dict.fromkeys(self._entities[flow] for flow in flows)),
-            "crdtsync.correlation_id": correlation, "crdtsync.origin": self._origin, "crdtsync.outcome": status,
-        })  # fmt: skip
-        for flow, outcome in results:
-            if outcome == "quarantined":
-                span.add_event("quarantined", {"crdtsync.flow": flow} if flow in flows else {})
-                fail(span, "quarantined")
+    def _describe(self, span: Span, summary: Summary) -> None:
+        flows = [finding.reading.flow for finding in summary.findings]
+        span.set_attributes(
+            {
+                "crdtsync.system": self._system,
+                "crdtsync.flow": ",".join(flow.name for flow in flows),
+                "crdtsync.entity": ",".join(dict.fromkeys(flow.entity for flow in flows)),
+                "crdtsync.correlation_id": summary.arrival.correlation,
+                "crdtsync.origin": summary.arrival.origin.kind,
+                "crdtsync.outcome": summary.outcome,
+            }
+        )
+        if summary.outcome == "quarantined":
+            refusing = [each.reading.flow.name for each in summary.findings if each.outcome == "quarantined"]
+            for attributes in [{"crdtsync.flow": name} for name in refusing] or [{}]:
+                span.add_event("quarantined", attributes)
+            fail(span, "quarantined")

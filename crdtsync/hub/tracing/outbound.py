@@ -10,7 +10,7 @@ from opentelemetry.trace import Span, SpanKind
 
 from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.merge.merged import traces_of
+from crdtsync.hub.records.stored import read_traces
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.state import State
 from crdtsync.hub.tracing import context
@@ -31,25 +31,25 @@ class DeliverySpans:
     def start(self, keys: list[str], writes: list[Write], attempts: Counter[str], force: bool) -> None:
         """Start the spans of the writes that were planned for these keys, and give each write its context."""
         rows = self._store.rows.packed(state.merged_prefix(self._flow.entity), keys)
-        histories = {key: history for key, row in zip(keys, rows, strict=True) if (history := traces_of(row))}
+        histories = {key: history for key, row in zip(keys, rows, strict=True) if (history := read_traces(row))}
         pending = self._pending(histories)
         self._spans, self._headers = {}, {}
         for write in writes:
             # The record may have changed again since the write was planned.
-            edits = [trace for version, trace in pending.pop(write.key, ()) if version <= write.version]
+            edits = [mark.context for mark in pending.pop(write.key, ()) if mark.version <= write.version]
             if not edits and not force:
-                edits = [trace for version, trace in histories.get(write.key, ()) if version == write.version][-1:]
+                edits = [mark.context for mark in histories.get(write.key, ()) if mark.version == write.version][-1:]
             if edits:
                 self._start(write, edits, attempts[write.key] + 1)
-        self._advance({key: history[-1][0] for key, history in pending.items() if history})  # nothing to write
+        self._advance({key: history[-1].version for key, history in pending.items() if history})  # nothing to write
 
-    def _pending(self, histories: dict[str, context.History]) -> dict[str, context.History]:
+    def _pending(self, histories: dict[str, list[context.TraceMark]]) -> dict[str, list[context.TraceMark]]:
         """The sampled edits that this flow has not delivered yet."""
-        found = {key: [entry for entry in history if context.sampled(entry[1])] for key, history in histories.items()}
+        found = {key: [mark for mark in marks if context.sampled(mark.context)] for key, marks in histories.items()}
         keys = [key for key, history in found.items() if history]
-        marks = self._store.logs.packed(state.TRACED, [state.digest(self._flow.name, key) for key in keys])
-        done = [codec.unpack(mark) if mark else 0 for mark in marks]
-        return {key: [e for e in found[key] if e[0] > version] for key, version in zip(keys, done, strict=True)}
+        rows = self._store.logs.packed(state.TRACED, [state.digest(self._flow.name, key) for key in keys])
+        delivered = {key: codec.unpack(row) if row else 0 for key, row in zip(keys, rows, strict=True)}
+        return {key: [mark for mark in found[key] if mark.version > delivered[key]] for key in keys}
 
     def _advance(self, versions: dict[str, int]) -> None:
         keys = [state.TRACED + state.digest(self._flow.name, key) for key in versions]

@@ -29,4 +29,4 @@ def spans_for(config: HubConfig, node: str) -> InboundSpans | None:
         place = config.where("hub", "tracing")
         raise ConfigError(f"{place}: Cannot start tracing: {error}", hint="Check the OTEL_* variables.") from None
     log.info("Traces go to %s", found.url)
-    return InboundSpans(tracer, config.flows)
+    return InboundSpans(tracer)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from functools import partial
 
-from crdtsync.hub.runtime.metrics import Recorder
-from crdtsync.hub.runtime.pipeline import Pipeline
-from crdtsync.hub.runtime.worker import WAKE, Worker
+from crdtsync.hub.logs.metrics import Recorder
+from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.upkeep.escalation import Escalator
 from crdtsync.hub.upkeep.references import replay_unblocked
 from crdtsync.hub.upkeep.retention import Retainer
+from crdtsync.hub.worker import WAKE, Worker
 
 JOIN_SECONDS = 2
 

@@ -18,9 +18,9 @@ from crdtsync.hub.connectors.httpclient import HttpClient
 from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.views import shown_conflict
-from crdtsync.hub.runtime.pipeline import Pipeline
-from crdtsync.hub.runtime.worker import DEFAULTS, Worker, backoff
+from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Escalation
+from crdtsync.hub.worker import DEFAULTS, Worker, backoff
 
 log = logging.getLogger("crdtsync.hub")
 

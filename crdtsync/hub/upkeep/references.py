@@ -8,8 +8,8 @@ import time
 from crdtsync.hub import state
 from crdtsync.hub.operations.letters import requeue
 from crdtsync.hub.operations.reading import is_key
-from crdtsync.hub.runtime.pipeline import Pipeline
-from crdtsync.hub.runtime.worker import Worker
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -5,14 +5,16 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from operator import itemgetter
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.merge.merged import Merged
+from crdtsync.hub.edits.movements import Posted
+from crdtsync.hub.logs import cursors, metrics
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.runtime import metrics
-from crdtsync.hub.runtime.pipeline import Pipeline
-from crdtsync.hub.runtime.worker import Worker
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -29,6 +31,7 @@ class Retainer:
         # Each sweep runs ten times within its period, and at least this often.
         self._intervals: dict[Callable[[Worker], None], float] = {
             self._events: min(keep.events / 10, 60),
+            self._changes: min(keep.changes / 10, 5),
             self._metrics: min(keep.metrics / 10, 3600),
             self._conflicts: min(keep.conflicts / 10, 3600),
             self._movements: min(keep.movements / 10, 6 * 3600),
@@ -48,25 +51,39 @@ class Retainer:
     def _events(self, worker: Worker) -> None:
         self._pipeline.event_log.trim(self._keep.events, self._keep.events_max)
 
+    def _changes(self, worker: Worker) -> None:
+        change_log = self._pipeline.change_log
+        for keys in chunks(change_log.expired(time.time() - self._keep.changes, self._keep.changes_bytes_max), SLICE):
+            with self._pipeline.lock:  # an erasure must not write a removed page back
+                self._store.rows.delete_all(keys)
+            if worker.stopping:
+                return
+        readers = cursors.load_all(self._store).values()
+        for entity, segment, end in change_log.segments():
+            if not any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers):
+                with self._pipeline.lock:
+                    change_log.drop_if_empty(entity, segment, end)
+
     def _metrics(self, worker: Worker) -> None:
         logs, cutoff = self._store.logs, time.time() - self._keep.metrics - 60
         keys = logs.bucket.keys(state.METRICS)
         logs.delete_all(key for key in keys if metrics.minute_of(key.removeprefix(state.METRICS)) < cutoff)
 
     def _conflicts(self, worker: Worker) -> None:
-        self._expire(worker, state.CLOSED_CONFLICTS, "closed", time.time() - self._keep.conflicts)
+        self._expire(worker, state.CLOSED_CONFLICTS, itemgetter("closed"), time.time() - self._keep.conflicts)
 
     def _dead_letters(self, worker: Worker) -> None:
-        if count := self._expire(worker, state.DEAD_LETTERS, "time", time.time() - self._keep.dead_letters):
+        cutoff = time.time() - self._keep.dead_letters
+        if count := self._expire(worker, state.DEAD_LETTERS, itemgetter("time"), cutoff):
             log.warning("Dead letters dropped because they are older than retention.dead_letters: %d", count)
 
-    def _expire(self, worker: Worker, prefix: str, time_at: Any, cutoff: float) -> int:
-        """Delete the rows whose item `time_at` is before the cutoff.  Returns their number."""
+    def _expire(self, worker: Worker, prefix: str, time_of: Callable[[Any], float], cutoff: float) -> int:
+        """Delete the rows whose time is before the cutoff.  Returns their number."""
         rows, count = self._store.rows, 0
         for some in chunks(rows.items(prefix), SLICE):
-            if old := [prefix + name for name, row in some if row[time_at] < cutoff]:
+            if old := [prefix + name for name, row in some if time_of(row) < cutoff]:
                 with self._pipeline.lock:
-                    old = [key for key in old if (row := rows.get(key)) and row[time_at] < cutoff]
+                    old = [key for key in old if (row := rows.get(key)) and time_of(row) < cutoff]
                     rows.delete_all(old)
                 count += len(old)
             worker.sleep(REST)
@@ -87,7 +104,7 @@ class Retainer:
                 worker.sleep(REST)
                 if worker.stopping:
                     return
-        self._expire(worker, state.DOCUMENTS, 2, cutoff)
+        self._expire(worker, state.DOCUMENTS, lambda row: Posted.of(row).changed_at, cutoff)
 
     def _longest_absence(self) -> float:
         """A till that is offline has movements that folding would supersede."""
@@ -98,7 +115,7 @@ class Retainer:
     def _fold(self, entity: str, key: str, ledgers: frozenset[str], cutoff: float) -> None:
         bucket = self._store.bucket
         with self._pipeline.lock:
-            merged = Merged.unpack(bucket.lwwregister(state.merged_prefix(entity) + key).value)
+            merged = read_merged(bucket.lwwregister(state.merged_prefix(entity) + key).value)
             # Folding writes a count, which would pass for the opening count of a ledger that has had none.
             for name in ledgers & merged.winners.keys() if merged.exists and cutoff > 0 else ():
                 bucket.map(f"{entity}:{key}").ledger(name).fold(cutoff)

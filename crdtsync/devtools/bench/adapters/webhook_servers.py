@@ -67,7 +67,7 @@ class HubWebhooks(Receiver):
     def checks(self, ids: range, expected: Callable[[int], Record]) -> list[Check]:
         """Kill the hub at once, restart it, and check that it processes every acknowledged webhook."""
         from crdtsync.hub import state
-        from crdtsync.hub.commit import queues
+        from crdtsync.hub.logs import queues
 
         self._hub.close()
         hub = self._hub = self._start()

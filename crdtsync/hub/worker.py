@@ -13,7 +13,8 @@ from typing import Any
 from crdtsync import errors
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Connector, Unavailable
-from crdtsync.hub.runtime.pipeline import Pipeline
+from crdtsync.hub.connector_faults import ConnectorBug, describe
+from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
 
 log = logging.getLogger("crdtsync.hub")
@@ -25,6 +26,15 @@ DEFAULTS = Flow("", "", "in")
 def backoff(flow: Flow, failures: int) -> float:
     """Seconds to wait after so many failures in a row, with jitter."""
     return min(flow.backoff * 2.0 ** min(failures - 1, 40), flow.backoff_max) * random.uniform(0.5, 1)
+
+
+def explain(error: Exception) -> str:
+    """A failure for the log and the status.  One that nobody expected is named with its place in the code."""
+    if isinstance(error, Unavailable | errors.CrdtsyncError):
+        return str(error)
+    if isinstance(error, ConnectorBug):
+        return f"The connector has a bug: {error}"
+    return describe(error)
 
 
 class Worker:
@@ -119,10 +129,7 @@ class Worker:
     def _failed(self, error: Exception) -> float:
         """Count and log a failure.  Returns how long to wait."""
         flow = self.flows[0] if self.flows else DEFAULTS
-        expected = isinstance(error, Unavailable | errors.CrdtsyncError)
-        message = self.pipeline.config.redact(str(error) if expected else f"{type(error).__name__}: {error}").strip()[
-            :1000
-        ]
+        message = self.pipeline.config.redact(explain(error)).strip()[:1000]
         self.failures += 1
         for each in self.flows:
             self.pipeline.stats.count(each.name, "out" if self.name.startswith("out/") else "in", "failed")

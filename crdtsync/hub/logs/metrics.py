@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.runtime.stats import BOUNDS, Histogram, Stats, Totals
+from crdtsync.hub.logs.stats import BOUNDS, Histogram, Stats, Totals
 from crdtsync.hub.state import State
 
 LAST_MINUTE = 0xFFFFFFFF

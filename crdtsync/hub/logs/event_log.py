@@ -9,9 +9,11 @@ import math
 import time
 from collections.abc import Iterator
 from itertools import compress
-from typing import Any, NamedTuple
 
-from crdtsync.hub import state
+from msgspec import Struct
+from msgspec.structs import replace
+
+from crdtsync.hub import codec, state
 from crdtsync.hub.state import State
 
 DAY = 86_400
@@ -20,7 +22,7 @@ ROW_BYTES = 300_000
 PAYLOAD_BYTES_MAX = 200_000
 
 
-class Entry(NamedTuple):
+class Entry(Struct, array_like=True, gc=False):
     id: str
     type: str
     time: float
@@ -48,14 +50,18 @@ class EventLog:
         for start in range(0, len(ids), 5000):
             keys = [prefix + state.digest(system, id) for id in ids[start : start + 5000]]
             self._logs.bucket.set_many(keys, [True] * len(keys))
-        start = size = 0
-        for index, entry in enumerate(entries, 1):
-            size += 100 + len(entry.id) + len(entry.correlation) + 200 * len(entry.records) + len(entry.payload or "")
-            if size > ROW_BYTES or index == len(entries):
-                stamp = END_OF_TIME - time.time_ns() // 1000
-                key = f"{state.EVENTS}{stamp:013x}-{state.unique_id()[13:]}-{index - start}"
-                self._logs.put(key, [system, received, entries[start:index]])
-                start, size = index, 0
+        if entries:
+            self._write(system, received, entries)
+
+    def _write(self, system: str, received: float, entries: list[Entry]) -> None:
+        packed = codec.pack([system, received, entries])
+        if len(packed) > ROW_BYTES and len(entries) > 1:
+            self._write(system, received, entries[: len(entries) // 2])
+            self._write(system, received, entries[len(entries) // 2 :])
+            return
+        stamp = END_OF_TIME - time.time_ns() // 1000
+        key = f"{state.EVENTS}{stamp:013x}-{state.unique_id()[13:]}-{len(entries)}"
+        self._logs.bucket.lwwregister(key).set(packed)
 
     def pages(self) -> Iterator[tuple[str, str, float, list[Entry]]]:
         """(key, system, time received, entries), newest first."""
@@ -66,7 +72,7 @@ class EventLog:
         """Remove the payloads of the events about a record."""
         for key, system, received, entries in self.pages():
             if any(record in entry.records and entry.payload for entry in entries):
-                kept: list[Any] = [e._replace(payload=None, checksum="") if record in e.records else e for e in entries]
+                kept = [replace(one, payload=None, checksum="") if record in one.records else one for one in entries]
                 self._logs.put(key, [system, received, kept])
 
     def trim(self, age: float, most: int) -> None:

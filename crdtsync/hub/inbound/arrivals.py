@@ -1,0 +1,26 @@
+"""Dates a page's events, gives each a correlation id, and recognises repeats."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.pages import Arrival, Origin
+
+CLOCK_AHEAD_MAX = 300  # s.  An edit dated far in the future would win against every later one
+TEXT_MAX = 256  # of an id, a type or a correlation id in the log
+
+
+def arrivals_of(events: Sequence[Event], origin: Origin, page_id: str, seen_ids: Iterable[str]) -> list[Arrival]:
+    """`seen_ids` are those of the events' ids that were applied before.  A replayed dead letter is never a repeat."""
+    arrivals, seen, latest = [], set(seen_ids), origin.received + CLOCK_AHEAD_MAX
+    for number, event in enumerate(events):
+        time = event.time if event.time is not None and 0 < event.time <= latest else origin.received
+        version = time if event.version is None else event.version
+        given = event.correlation or event.id
+        arrival = Arrival(event, origin, time, version, given[:TEXT_MAX] if given else f"{page_id}-{number}")
+        if event.id and not origin.attempts:
+            arrival.duplicate = event.id in seen
+            seen.add(event.id)
+        arrivals.append(arrival)
+    return arrivals

@@ -1,0 +1,120 @@
+"""Reads all records of a flow, beside its stream, with a checkpoint after each page."""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import Any, Literal
+
+import msgspec
+from msgspec import Struct
+
+from crdtsync.hub import state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Page
+from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.worker import Worker
+
+log = logging.getLogger("crdtsync.hub")
+
+SCAN_STEP = 250  # records at a time, so that streams get the lock in between
+
+
+class Backfill(Struct):
+    """A flow's latest backfill.  It is stored as a dict."""
+
+    id: str
+    fingerprint: str  # of the flow when it began
+    started: float
+    complete: str  # the fingerprint of the last backfill that came to its end
+    state: Literal["running", "done"] = "running"
+    position: Any = None
+    done: int = 0
+    total: int | None = None
+    finished: float | None = None
+
+
+class Backfills:
+    """Of the inbound flows of one system."""
+
+    def __init__(self, pipeline: Pipeline, intake: Intake, *, can_scan: bool) -> None:
+        self._pipeline, self._rows, self._intake, self._can_scan = pipeline, pipeline.state.rows, intake, can_scan
+
+    def _latest(self, route: Route) -> Backfill | None:
+        row = self._rows.get(state.BACKFILLS + route.flow.name)
+        return None if row is None else Backfill(**row)
+
+    def is_complete(self, route: Route) -> bool:
+        """Whether the flow, as it is now, has had its backfill or gets none."""
+        if not (self._can_scan and route.flow.backfill):
+            return True
+        latest = self._latest(route)
+        return latest is not None and latest.complete == route.fingerprint
+
+    def prepare(self, route: Route) -> None:
+        """Call it before the flow's first event."""
+        flow = route.flow
+        if not self.is_complete(route):
+            self._intake.filling.add(flow.name)
+        elif flow.dry_run and not (self._can_scan and flow.backfill):
+            log.warning("%s is a dry run without a backfill: the events that it reads are used up", flow.name)
+
+    def restart(self, route: Route) -> None:
+        with self._pipeline.lock:
+            latest = self._latest(route)
+            backfill = Backfill(state.unique_id(), route.fingerprint, time.time(), latest.complete if latest else "")
+            self._rows.put(state.BACKFILLS + route.flow.name, msgspec.structs.asdict(backfill))
+
+    def advance(self, worker: Worker) -> bool:
+        """Start or continue one backfill.  Returns False if none is due."""
+        for route in self._intake.routes:
+            latest = self._latest(route)
+            if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
+                self.restart(route)
+                return True
+            if latest is not None and latest.state == "running":
+                self._scan(worker, route, latest)
+                return True
+        return False
+
+    def _scan(self, worker: Worker, route: Route, backfill: Backfill) -> None:
+        flow = route.flow
+        for page in worker.connector.scan(flow, backfill.position):
+            check_page(page, "scan")
+            if not self._take_page(worker, route, backfill, page) or worker.paused:
+                return
+        backfill.state, backfill.finished = "done", time.time()
+        backfill.total, backfill.complete = backfill.done, route.fingerprint
+        if self._store(worker, route, backfill, []):
+            self._intake.filling.discard(flow.name)
+            log.info("%s: the backfill is complete (records: %d)", flow.name, backfill.done)
+
+    def _take_page(self, worker: Worker, route: Route, backfill: Backfill, page: Page) -> bool:
+        """Returns whether to go on."""
+        if page.total is not None:
+            backfill.total = page.total
+        for start in range(0, max(len(page.events), 1), SCAN_STEP):
+            events = page.events[start : start + SCAN_STEP]
+            for event in events:
+                event.resource = route.flow.resource or event.resource
+            backfill.done += len(events)
+            if start + SCAN_STEP >= len(page.events) and page.position is not None:
+                backfill.position = page.position
+            if not self._store(worker, route, backfill, events):
+                return False
+            worker.yield_to_critical()
+        return True
+
+    def _store(self, worker: Worker, route: Route, backfill: Backfill, events: list[Event]) -> bool:
+        """Apply events together with the checkpoint.  Returns False if the backfill was stopped or started again."""
+        with self._pipeline.lock:
+            latest = self._latest(route)
+            if worker.stopping or latest is None or latest.id != backfill.id:
+                return False
+            checkpoint = {state.BACKFILLS + route.flow.name: msgspec.structs.asdict(backfill)}
+            self._intake.apply(events, Origin("scan", time.time(), route.flow.name, baseline=True), checkpoint)
+        worker.succeeded()
+        return True

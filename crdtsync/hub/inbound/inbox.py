@@ -1,0 +1,91 @@
+"""Takes a system's stored webhooks, replayed events and requests from its inbox."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from typing import Any
+
+from msgspec.structs import replace
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.inbound.backfills import Backfills
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.streams import Poller
+from crdtsync.hub.logs import queues
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.worker import WAKE, Worker
+
+BURST = 400  # events from the inbox at a time
+BURST_PAUSE = 9  # during a burst, times as long as applying them took
+BURST_PAUSE_MAX = 2.0  # s
+BURST_PROBE = 0.02  # s over which to measure how busy the receiver is
+PAGE_SECONDS = 1.0  # webhooks that were received within this time can share a page
+
+
+class InboxReader:
+    def __init__(self, pipeline: Pipeline, system: str, intake: Intake, backfills: Backfills, poller: Poller) -> None:
+        self._pipeline, self._system = pipeline, system
+        self._intake, self._backfills, self._poller = intake, backfills, poller
+        self._routes = {route.flow.name: route for route in intake.routes}
+
+    def drain(self, worker: Worker) -> None:
+        pipeline = self._pipeline
+        with closing(queues.Reader(pipeline.state, queues.inbox(self._system))) as reader:
+            while not worker.stopping:
+                entries = reader.take(WAKE, BURST)
+                if worker.paused:
+                    return
+                if entries:
+                    started, receiving = time.monotonic(), pipeline.receiving_cpu
+                    self._take([entry for _, entry in entries])
+                    reader.done(entries)
+                    worker.succeeded()
+                    worker.yield_to_critical()
+                    took = time.monotonic() - started
+                    if took > BURST_PROBE / 4 and pipeline.receiving_cpu > receiving:
+                        yield_to_receiver(pipeline, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
+
+    def _take(self, entries: list[dict[str, Any]]) -> None:
+        """Apply the inbox's entries, consecutive webhooks as one page."""
+        pages: list[tuple[Origin, list[Event]]] = []
+        for entry in entries:
+            if entry.get("poll"):
+                self._poller.request()
+            if entry.get("backfill") in self._routes:
+                self._backfills.restart(self._routes[entry["backfill"]])
+            if "events" in entry:
+                origin, events = self._events_of(entry)
+                if pages and _continues(pages[-1][0], origin):
+                    pages[-1][1].extend(events)
+                else:
+                    pages.append((origin, events))
+        for origin, events in pages:
+            self._intake.apply(events, origin)
+
+    def _events_of(self, entry: dict[str, Any]) -> tuple[Origin, list[Event]]:
+        flow = entry["flow"] if entry.get("flow") in self._routes else ""
+        origin = Origin("inbox", entry["received"], flow, entry.get("baseline", False), entry.get("replay", 0))
+        events = queues.unseal_events(entry["events"], self._pipeline.cipher)
+        for event in events:
+            event.time = origin.received if event.time is None else event.time
+        return origin, events
+
+
+def _continues(page: Origin, entry: Origin) -> bool:
+    """Whether an entry's events can join a page."""
+    alike = replace(entry, received=page.received) == page
+    return alike and not entry.attempts and entry.received < page.received + PAGE_SECONDS
+
+
+def yield_to_receiver(pipeline: Pipeline, worker: Worker, seconds: float) -> None:
+    """Wait up to `seconds` while answering webhooks alone takes over half of a core.
+
+    Such a burst cannot be applied as fast as it arrives.  Senders give up after seconds, but the inbox can wait.  When
+    it is full, the answers stop and it drains.
+    """
+    started, before, waited = time.monotonic(), pipeline.receiving_cpu, 0.0
+    while waited < seconds and pipeline.receiving_cpu - before >= waited / 2 and not worker.stopping:
+        worker.sleep(BURST_PROBE)
+        waited = time.monotonic() - started

@@ -1,0 +1,90 @@
+"""Adapts a flow's links to fields that it reads in a new way, after a change of the hub file.
+
+Otherwise the next snapshot would differ from the last in such a field, and count as a fresh edit of it.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub import state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.pii import is_sealed
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import Flow
+
+SLICE = 250
+
+
+class FieldReading(Struct, array_like=True):
+    """How a flow reads one field."""
+
+    expression: str
+    type: str = ""
+    pii: bool = False
+
+
+def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
+    """Yields between slices.  It can be repeated."""
+    rows, row_key, now = pipeline.state.rows, state.READINGS + state.digest(route.links), _readings(route.flow)
+    stored = rows.get(row_key)
+    before = now if stored is None else {name: FieldReading(*row) for name, row in stored.items()}
+    moved, retyped = set(), set()
+    for name in {*before, *now}:
+        old, new = before.get(name) or FieldReading(name), now.get(name) or FieldReading(name)
+        if old.expression != new.expression and name in now:
+            moved.add(name)
+        elif (old.type, old.pii) != (new.type, new.pii):
+            retyped.add(name)
+    prefix = state.merged_prefix(route.flow.entity)
+    keys = _keys(pipeline, route, prefix) if moved or retyped else iter(())
+    while some := list(itertools.islice(keys, SLICE)):
+        with pipeline.work() as work:
+            for record in work.records(route.flow.entity, some):
+                if (link := work.link(record, route.links)) != Link():
+                    _remap(link, record.key, route.mapper.fields, moved, retyped)
+                    record.dirty[route.links] = route.rules
+                    record.touch(None)
+        yield
+    rows.put(row_key, now)
+
+
+def _readings(flow: Flow) -> dict[str, FieldReading]:
+    mapped = {name: FieldReading(path) for name, path in flow.map.items()}
+    listed = {name: FieldReading(flow.map.get(name, name), spec.type, spec.pii) for name, spec in flow.fields.items()}
+    return mapped | listed
+
+
+def _keys(pipeline: Pipeline, route: Route, merged_prefix: str) -> Iterator[str]:
+    """Of all records that may have the flow's link: in their own row, or in one of the link's without a record."""
+    bucket = pipeline.state.bucket
+    yield from (key.removeprefix(merged_prefix) for key in bucket.keys(merged_prefix))
+    unmerged = (key.removeprefix(route.links) for key in bucket.keys(route.links))
+    yield from (key for key in unmerged if merged_prefix + key not in bucket)
+
+
+def _remap(link: Link, key: str, fields: Fields, moved: set[str], retyped: set[str]) -> None:
+    link.history = None  # it starts again from what is known
+    for name in (moved | retyped) & link.known.keys():
+        link.written.pop(name, None)
+        link.pending.pop(name, None)
+        try:
+            link.known[name] = _converted(fields, key, name, link.known[name])
+            if (edit := link.edits.get(name)) and not isinstance(edit.value, dict):
+                edit.value, edit.old = _converted(fields, key, name, edit.value), None
+        except ValueError:
+            del link.known[name]
+        if name in moved:
+            link.known.pop(name, None)
+
+
+def _converted(fields: Fields, key: str, name: str, value: Any) -> Any:
+    if name in fields.converters and not is_sealed(value):
+        value = fields.converters[name](value)
+    return fields.seal(key, {name: value})[name]

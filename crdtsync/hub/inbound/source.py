@@ -1,0 +1,91 @@
+"""Reads one system: its stream, its polls, its inbox and its backfills, each in a thread of its own."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
+from crdtsync.hub.inbound.backfills import Backfills
+from crdtsync.hub.inbound.inbox import InboxReader
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.remapping import remap_links
+from crdtsync.hub.inbound.streams import PageReader, Poller
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.worker import WAKE, Worker
+
+
+class Source:
+    """The readers of one system.  Pausing any of its inbound flows pauses all, since they share their positions."""
+
+    def __init__(self, pipeline: Pipeline, system: str) -> None:
+        with closing(new_connector(pipeline.config, system)) as connector:
+            methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
+        self._pipeline, self._intake = pipeline, Intake(pipeline, system)
+        self._flows = [route.flow for route in self._intake.routes]
+        self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
+        self._pages = PageReader(pipeline, system, self._intake, self._backfills, methods - {"scan"})
+        self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval)
+        inbox = InboxReader(pipeline, system, self._intake, self._backfills, self._poller)
+        self._preparing, self._ready = threading.Lock(), False
+        jobs = {"stream": self._pages.stream, "poll": self._poller.run, "scan": self._backfill, "inbox": inbox.drain}
+        self.workers = {
+            kind: Worker(pipeline, f"{kind}/{system}", partial(self._when_ready, job), system, self._flows)
+            for kind, job in jobs.items()
+            if self._flows and (kind in methods or kind == "inbox")
+        }
+
+    # -- for deliveries
+
+    def has_baseline(self, flow: Flow) -> bool:
+        """Whether the hub has seen what the system had when the flow began."""
+        complete = self._backfills.is_complete(self._reader_of(flow))
+        return self._ready and complete and "stream" not in self._pages.unstarted
+
+    def take_fetched(self, flow: Flow, events: list[Event]) -> None:
+        for event in events:
+            event.current = True
+        self._intake.apply(events, Origin("poll", time.time(), self._reader_of(flow).flow.name))
+
+    def catch_up(self, flow: Flow, waiting: Worker) -> None:
+        """Return after a complete poll that began after this call, if polls bring movements of the flow's entity."""
+        if "poll" in self.workers and any(other.movements and other.entity == flow.entity for other in self._flows):
+            self._poller.await_poll(self.workers["poll"], waiting)
+
+    def _reader_of(self, flow: Flow) -> Route:
+        links = self._pipeline.routes[flow.name].links
+        return next(route for route in self._intake.routes if route.links == links and not route.flow.movements)
+
+    # -- the jobs
+
+    def _when_ready(self, job: Callable[[Worker], None], worker: Worker) -> None:
+        with self._preparing:
+            if not self._ready:
+                self._prepare(worker)
+        if self._ready:
+            job(worker)
+
+    def _prepare(self, worker: Worker) -> None:
+        # Writes through the API come first: found beside an event, they would be dated now.
+        while self._pipeline.merging and self._pipeline.unfollowed and not worker.stopping:
+            worker.sleep(0.005)
+        for route in self._intake.routes:
+            for _ in () if route.flow.movements else remap_links(self._pipeline, route):
+                if worker.stopping:
+                    return
+            self._backfills.prepare(route)
+        self._ready = not worker.stopping
+
+    def _backfill(self, worker: Worker) -> None:
+        """A backfill waits for the stream and the first poll, so that no change falls between them."""
+        waiting = bool(self._pages.unstarted)
+        if waiting or not self._backfills.advance(worker):
+            worker.disconnect()
+            worker.sleep(WAKE / 4 if waiting else WAKE)

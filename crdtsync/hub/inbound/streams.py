@@ -1,0 +1,118 @@
+"""Follows a connector's stream and polls it.  A page and its position are on disk before the next is asked for."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Iterator
+from typing import Any, Literal
+
+from crdtsync.hub import state
+from crdtsync.hub.connector import Page, Unavailable
+from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.inbound.backfills import Backfills
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.worker import WAKE, Worker
+
+log = logging.getLogger("crdtsync.hub")
+
+POLL_SPACING = 0.5  # s at least between polls on demand
+
+Method = Literal["stream", "poll"]
+
+
+class PageReader:
+    def __init__(
+        self, pipeline: Pipeline, system: str, intake: Intake, backfills: Backfills, methods: set[str]
+    ) -> None:
+        self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
+        self.unstarted = set(methods)  # those that have not yielded a page yet
+
+    def stream(self, worker: Worker) -> None:
+        try:
+            self.read("stream", worker)
+        finally:
+            worker.disconnect()
+        worker.sleep(0 if worker.paused else WAKE)
+
+    def read(self, method: Method, worker: Worker) -> bool:
+        """Apply the pages of a stream or a poll.  Returns whether they came to an end."""
+        key = f"{state.POSITIONS}{self._system}/{method}"
+        position = self._store.rows.get(key)
+        pages: Iterator[Page] = getattr(worker.connector, method)(position)
+        try:
+            for page in pages:
+                if worker.stopping:
+                    return False
+                check_page(page, method)
+                position = self._apply(method, page, key, position)
+                worker.succeeded()
+                self.unstarted.discard(method)
+                if worker.paused:
+                    return False
+                if page.events:
+                    worker.yield_to_critical()
+        finally:
+            if hasattr(pages, "close"):
+                pages.close()
+        worker.succeeded()
+        self.unstarted.discard(method)
+        return True
+
+    def _apply(self, method: Method, page: Page, key: str, position: Any) -> Any:
+        """Returns the stored position."""
+        if page.rescan:
+            log.warning(
+                "%s has lost changes, so its flows are backfilled again. That does not find deletions: run "
+                "`crdtsync hub reconcile --fix` afterwards.",
+                self._system,
+            )
+            for route in self._intake.routes:
+                self._backfills.restart(route)
+        moved = page.position is not None and page.position != position
+        if page.events or moved:
+            self._intake.apply(page.events, Origin(method, time.time()), {key: page.position} if moved else None)
+            self._store.node.sync()
+        return self._store.rows.get(key) if moved else position  # a copy, since the connector may reuse its own
+
+
+class Poller:
+    """Polls at an interval, and on demand."""
+
+    def __init__(self, reader: PageReader, interval: float) -> None:
+        self._reader, self._interval = reader, interval
+        self._changed = threading.Condition()
+        self._wanted = False
+        self._began = self._due = 0.0  # when the last complete poll began, and when the next is due
+
+    def run(self, worker: Worker) -> None:
+        with self._changed:
+            now = time.monotonic()
+            due = min(self._due, self._began + POLL_SPACING) if self._wanted else self._due
+            if now < due and not worker.failures:
+                self._changed.wait(min(WAKE, due - now))
+                return
+            self._wanted = False
+        if self._reader.read("poll", worker):
+            with self._changed:
+                self._began, self._due = now, time.monotonic() + self._interval
+                self._changed.notify_all()
+
+    def request(self) -> None:
+        """Have a poll begin soon."""
+        with self._changed:
+            self._wanted = True
+            self._changed.notify_all()
+
+    def await_poll(self, polling: Worker, waiting: Worker) -> None:
+        """Return after a complete poll that began after this call.  Raises Unavailable if polls fail or are paused."""
+        with self._changed:
+            asked, failures = time.monotonic(), polling.failures
+            self.request()
+            while self._began < asked and not waiting.stopping and not waiting.paused:
+                if polling.failures > failures or polling.state == "paused":
+                    raise Unavailable(f"Stock is corrected only after reading the orders: {polling.error or 'paused'}")
+                self._changed.wait(WAKE)

@@ -1,0 +1,134 @@
+"""Edits: the changes that a system made to a field by itself.  The hub keeps each system's last one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from msgspec import Struct
+
+if TYPE_CHECKING:
+    Time = float  # seconds since 1970, or one of `Undated`
+else:
+    Time = Any  # a stored time keeps the type of number that its connector gave it, because digests depend on that
+Version = Any  # a number that orders a system's states of a record.  It may be a Decimal, or exceed 64 bits
+Snapshot = dict[str, Any]  # a record's fields in one system, with EXISTS
+
+EXISTS: Final = ""  # the pseudo-field whose edits create and delete a record.  No real field has an empty name
+UNKNOWN: Final[Any] = object()  # in place of the value of a field that a system has not reported
+TICK: Final = 1e-6  # s; dates an edit just after another
+
+
+class Undated(float, Enum):
+    """What stands in for the time of something that has none.  Each is earlier than every real time."""
+
+    NEVER = -2.0  # it has not happened
+    BLANK = -1.0  # a null that was there from the start: it counts only if no system has a value
+    INITIAL = 0.0  # a value that a backfill found
+
+
+NEVER, BLANK, INITIAL = Undated.NEVER, Undated.BLANK, Undated.INITIAL
+
+ACCUMULATING: Final = ("sum", "union")  # policies for which every change counts, not only the last
+
+# In place of a policy.
+IGNORED: Final = "ignored"  # the system's changes of this field are not edits
+NO_DELETES: Final = "no deletes"  # for EXISTS: the system's deletions are not edits
+
+
+class Rules(NamedTuple):
+    """How a flow's links are kept."""
+
+    policies: Mapping[str, str]  # by field; see `next_edit` and `counts`
+    history: bool  # the system's log is not exact, so its links keep recent snapshots
+
+
+class Edit(Struct, array_like=True, gc=False):
+    """A system's last change of one field.
+
+    For a sum, `value` is the total of all the system's changes.  For a union, it maps each element that the system has
+    added or removed to the pair [time, whether it is present].
+    """
+
+    time: Time
+    value: Any
+    old: Any
+    # The time of the latest edit, by any system, that its author is known to have seen.  An edit by another system
+    # that is later than this is concurrent.
+    after: Time
+
+
+def time_of(edit: Edit | None) -> Time:
+    return NEVER if edit is None else edit.time
+
+
+def first_time(value: Any, time: Time, *, baseline: bool) -> Time:
+    """The time of the first value that a system reports for a field.  `baseline`: a backfill found it."""
+    if value is None:
+        return BLANK
+    if baseline:
+        return INITIAL
+    return time
+
+
+def counts(policy: str | None, value: Any) -> bool:
+    """Whether a system's change of a field to this value is an edit."""
+    return policy != IGNORED and (policy != NO_DELETES or value)
+
+
+def next_edit(policy: str | None, previous: Edit | None, old: Any, new: Any, time: Time, seen: Time) -> Edit:
+    """A system's edit after it changed a field from `old` to `new`.
+
+    `seen` is the time of the last value that the hub gave it.  A real edit is dated after that and after the system's
+    previous edit, whatever its clock says.
+    """
+    after = seen if previous is None else max(seen, previous.time)
+    if INITIAL < time <= after:
+        time = after + TICK
+    if policy == "fww" and previous is not None and previous.value is not None:
+        return previous
+    if policy == "sum":
+        so_far = previous.value if previous else 0
+        return Edit(time, total([so_far, new or 0, -(old or 0)]), old, after)
+    if policy == "union":
+        before, now = set(old or ()), set(new or ())
+        changes = {element: [time, element in now] for element in before ^ now}
+        return Edit(time, {**previous.value, **changes} if previous else changes, old, after)
+    return Edit(time, new, old, after)
+
+
+def after_deletion(edits: dict[str, Edit], deleted_at: Time | None, policies: Mapping[str, str]) -> dict[str, Edit]:
+    """What remains of a system's edits when its record is deleted.
+
+    `deleted_at` is set if the hub carried out a deletion of that time.  A record that the system created later than
+    that was deleted by mistake, and is restored from its edits.
+    """
+    if policies.get(EXISTS) == NO_DELETES:  # the record lives on elsewhere, and must not go back to older values
+        return {name: edit for name, edit in edits.items() if policies.get(name) not in ACCUMULATING}
+    existence = edits.get(EXISTS)
+    if existence is None:
+        return {}
+    mistaken = deleted_at is not None and existence.value and existence.time > deleted_at
+    return edits if mistaken else {EXISTS: existence}
+
+
+def total(numbers: list[Any]) -> Any:
+    """The sum; floats are added as the decimals that they print as, so that a sum that is written back stays put."""
+    if all(type(number) is int for number in numbers):
+        return sum(numbers)
+    exact = sum(Decimal(str(number)) for number in numbers)
+    return exact if any(isinstance(number, Decimal) for number in numbers) else float(exact)
+
+
+def ordered(elements: Iterable[Any]) -> list[Any]:
+    """The canonical form of a union's value."""
+    return sorted(set(elements), key=lambda element: (type(element).__name__, element))
+
+
+def fields_of(snapshot: Snapshot) -> dict[str, Any]:
+    """A copy without EXISTS."""
+    fields = dict(snapshot)
+    fields.pop(EXISTS, None)
+    return fields

@@ -1,0 +1,319 @@
+"""The sync state of one record in one system: what the system has, what it edited, and what the hub wrote to it.
+
+A system with an exact log reports every change in order, and marks the hub's own.  Its link needs only the last state,
+and an edit is a difference from that.  The link of any other system keeps a `History` of snapshots.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub import codec
+from crdtsync.hub.links.edit import (
+    EXISTS,
+    NEVER,
+    UNKNOWN,
+    Edit,
+    Rules,
+    Snapshot,
+    Time,
+    Version,
+    after_deletion,
+    counts,
+    fields_of,
+    first_time,
+    next_edit,
+    time_of,
+)
+from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.links.snapshots import History, OwnWrite
+from crdtsync.hub.state import ROW_BYTES_MAX
+
+
+class Written(Struct, array_like=True, gc=False):
+    """The hub's last write of one field.  Before the first is answered, it only marks the field as the hub's."""
+
+    value: Any = None
+    stored: Any = None  # the system's form of the value, such as "25.00" for "25.0"
+    time: Time = NEVER  # of the edit that the value comes from
+    seen: Time = NEVER  # the same for the last written value that the system's log has reached
+
+
+class Link(Struct, array_like=True):
+    """It is stored as a list of these fields, so only append."""
+
+    version: Version = -math.inf
+    known: Snapshot = {}
+    edits: dict[str, Edit] = {}
+    ref: Any = None
+    synced: Time = 0  # when the hub last heard of the record from the system, or wrote it there
+    correlation: str = ""  # of the event that brought the last edit
+    versions: dict[str, Version] = {}  # of the fields that the newest event did not send
+    written: dict[str, Written] = {}
+    pending: Snapshot = {}  # written, and the echo has not arrived
+    refused: Snapshot = {}  # values in a dead letter, which are not sent again
+    intent: Intent | None = None
+    history: History | None = None
+    unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
+    traces: list[str] = []  # the trace contexts of those edits, while tracing is on
+
+    # -- what the system has
+
+    @property
+    def exists(self) -> bool:
+        return bool(self.pending.get(EXISTS, self.known.get(EXISTS)))
+
+    @property
+    def deleted_since_creation(self) -> bool:
+        """Whether the system has deleted the record, and the hub has not set out to create it again."""
+        written = self.written.get(EXISTS)
+        created_again = written is not None and written.value and written.time >= time_of(self.edits.get(EXISTS))
+        return self.known.get(EXISTS) is False and not created_again
+
+    def has(self, name: str, value: Any) -> bool:
+        """Whether the system has this value, or its own form of it."""
+        present = self.pending.get(name, self.known.get(name, UNKNOWN))
+        written = self.written.get(name)
+        if written is not None and written.value == value and present in (UNKNOWN, written.stored):
+            return True
+        return bool(present == value) or (present is UNKNOWN and value is None)
+
+    def _seen(self, name: str) -> Time:
+        """An edit that comes before the hub's write in the log was made without seeing the written value."""
+        return self.written[name].seen if name in self.written else NEVER
+
+    # -- reading the system
+
+    def observe(
+        self,
+        rules: Rules,
+        snapshot: Snapshot,
+        version: Version,
+        time: Time,
+        *,
+        current: bool = False,
+        baseline: bool = False,
+        own: bool = False,
+    ) -> list[str] | None:
+        """Take a snapshot.  Returns the fields whose edits changed, or None if the snapshot adds nothing.
+
+        `current`: it was just read from the system.  `baseline`: a backfill found it.  `own`: the hub wrote it.
+        """
+        if rules.history:
+            is_new = self._history().add(version, time, snapshot, current=current, baseline=baseline)
+            return self._recompute(rules) if is_new else None
+        self.history = None
+        if version < self.version:
+            late = {name: value for name, value in snapshot.items() if self._missed(name, version)}
+            self.versions |= dict.fromkeys(late, version)
+            return self._compare(rules, late, time, baseline, own) if late else None
+        if not snapshot[EXISTS]:
+            self._forget_fields(rules, own)
+        if self.versions or not self.known.keys() <= snapshot.keys():
+            self.versions = {name: self.versions.get(name, self.version) for name in self.known if name not in snapshot}
+        if version == self.version and not self.pending and snapshot.items() <= self.known.items():
+            return None
+        self.version = version
+        return self._compare(rules, snapshot, time, baseline, own)
+
+    def _missed(self, name: str, version: Version) -> bool:
+        """Whether a late event has the newest value of a field, because later events did not send the field."""
+        existence = self.edits.get(EXISTS)
+        if not self.known[EXISTS] or (existence is not None and existence.old is False):
+            return False  # the event may be from before a deletion
+        return name != EXISTS and (name not in self.known or self.versions.get(name, math.inf) < version)
+
+    def _forget_fields(self, rules: Rules, own: bool) -> None:
+        """The record was deleted in the system."""
+        self.known = {name: value for name, value in self.known.items() if name == EXISTS}
+        written = self.written.get(EXISTS)
+        deleted_by_hub_at = written.time if own and written is not None and written.value is False else None
+        self.edits = after_deletion(self.edits, deleted_by_hub_at, rules.policies)
+
+    def _compare(self, rules: Rules, snapshot: Snapshot, time: Time, baseline: bool, own: bool) -> list[str]:
+        """Take over the values that differ from the known ones.  Returns the fields in which that is an edit."""
+        edited = []
+        revived = self.known.get(EXISTS) is False
+        deleted_at = max(time_of(self.edits.get(EXISTS)), self._seen(EXISTS)) if revived else NEVER
+        for name, value in snapshot.items():
+            old = self.known.get(name, UNKNOWN)
+            if old == value:
+                continue
+            self.known[name] = value
+            expected = self.pending.pop(name, UNKNOWN) == value
+            if own or (expected and baseline):  # a scan does not mark the hub's writes
+                self._note_echo(name, value)
+            elif counts(policy := rules.policies.get(name), value):
+                is_first = old is UNKNOWN and not revived
+                edited_at = first_time(value, time, baseline=baseline) if is_first else time
+                seen = max(deleted_at, self._seen(name))
+                old = None if old is UNKNOWN else old
+                self.edits[name] = next_edit(policy, self.edits.get(name), old, value, edited_at, seen)
+                edited.append(name)
+        if own:
+            self.pending = {}
+        return edited
+
+    def _note_echo(self, name: str, value: Any) -> None:
+        written = self.written.get(name)
+        if written is not None and written.stored == value:
+            written.seen = written.time
+
+    def _history(self) -> History:
+        if self.history is None:
+            self.history = History()
+            if self.known:  # the flow has become two-way
+                base = self.history.base
+                base.version, base.edits = self.version, dict(self.edits)
+                base.values = {name: [value] for name, value in self.known.items()}
+        return self.history
+
+    def _recompute(self, rules: Rules) -> list[str]:
+        """Derive the known values and the edits from the history.  Returns the fields whose edits changed."""
+        history, intent = self._history(), self.intent
+        unanswered = None if intent is None else OwnWrite.unanswered(intent)
+        history.end_creations()
+        history.prune(rules.policies, unanswered)
+        summary = history.summary(rules.policies, unanswered)
+        edited = [name for name in summary.edits.keys() | self.edits if summary.edits.get(name) != self.edits.get(name)]
+        self.version, self.edits = summary.version, summary.edits
+        self.known = summary.likeliest()
+        if intent is not None and EXISTS not in intent.values and not self.exists:
+            # A repeat of the update would bring deleted data back.
+            history.writes.append(OwnWrite(intent.since, self.version, intent.values, {}))
+            self.intent = None
+        return edited
+
+    def assume(self, name: str, value: Any) -> None:
+        """Take it that the system had this value before its first snapshot, so that the value is no edit."""
+        self.known[name] = value
+        if self.history is not None:
+            self.history.base.values[name] = [value]
+
+    # -- writing to the system
+
+    def sending(self, rules: Rules, intent: Intent) -> bool:
+        """Note a write before it is sent, since its echo can come before its response.  Returns whether to store."""
+        if rules.history:
+            if intent.creates:  # a repeat must not overwrite edits of what the first attempt created
+                intent.known = fields_of(intent.values)
+            intent.restored = [name for name, value in intent.values.items() if self._restores(rules, name, value)]
+            self.intent = intent
+            return True
+        first_written = intent.values.keys() - self.written.keys()
+        self.written |= {name: Written() for name in first_written}
+        if EXISTS in intent.values:
+            exists = intent.values[EXISTS]
+            self.written[EXISTS] = Written(exists, exists, intent.times[EXISTS], self._seen(EXISTS))
+        return EXISTS in intent.values or bool(first_written)
+
+    def _restores(self, rules: Rules, name: str, value: Any) -> bool:
+        """Whether writing a value gives the system its own last edit back."""
+        policy = rules.policies.get(name)
+        if name not in self.edits or policy == "sum":
+            return False
+        if policy == "union":  # its edit lists changes, not the value
+            return any(each.get(name) == value for moment in self._history().moments[-1:] for each in moment.seen)
+        return bool(self.edits[name].value == value)
+
+    def unanswered(self, rules: Rules) -> list[str]:
+        """An attempt to send the intent has failed.  Returns the fields whose edits no longer wait for it."""
+        if self.intent is None or self.intent.failed:
+            return []
+        self.intent.failed = True
+        return self._recompute(rules)
+
+    def answered(
+        self,
+        rules: Rules,
+        intent: Intent,
+        state: Snapshot | None,
+        version: Version | None,
+        time: Time,
+        *,
+        applied: bool,
+    ) -> list[str]:
+        """Record the outcome of a write.  `state` is the system's record after it, if the system returned that.
+
+        Unless the write was `applied`, only the values that show in `state` are the hub's.  Returns the edited fields.
+        """
+        after = state or {}
+        if not applied and intent.failed:
+            intent.note_refusal(after)
+            if version is not None and (obstacles := intent.obstacles(after, rules)):
+                # Only a repeat that is applied shows whether these are edits.  If they are, they are written back then.
+                intent.known |= obstacles
+                self._history().add_response(version, time, after, None)
+                return self._recompute(rules)
+        stored = _stored_values(intent, after, applied)
+        if EXISTS in stored:
+            self.written = {}
+        for name, value in stored.items():
+            echoed = self.known.get(name, UNKNOWN) == value
+            seen = intent.times[name] if echoed else self._seen(name)
+            self.written[name] = Written(intent.values[name], value, intent.times[name], seen)
+        self.intent, self.synced = None, time
+        if rules.history:
+            self._add_write_to_history(intent, stored, state, version, time)
+            return self._recompute(rules)
+        if self.version == intent.since:  # otherwise the echo, and an edit after it, may be here already
+            self.pending |= stored
+        return []
+
+    def _add_write_to_history(
+        self, intent: Intent, stored: Snapshot, state: Snapshot | None, version: Version | None, time: Time
+    ) -> None:
+        history = self._history()
+        high = max(self.version, 0) if version is None else version
+        ours = {**intent.values, **stored}  # even if it was refused: an earlier attempt may have been applied
+        if intent.creates and state is not None and not state[EXISTS] and version is not None:
+            # Whatever an attempt created is gone, so a record that appears after this version is not the hub's.
+            history.writes.append(OwnWrite(intent.since, math.nextafter(high, -math.inf), ours, {}))
+            history.add_response(high, time, state, {EXISTS: False})
+            return
+        if stored.get(EXISTS):
+            history.writes.append(OwnWrite(intent.since, high, ours, {}, opaque=[EXISTS]))
+            ours = {**(state or {}), **ours}  # with the defaults that the system has filled in
+        times = {name: intent.times[name] for name in stored}
+        history.writes.append(OwnWrite(intent.since, high, ours, times, restored=intent.restored, found=intent.found))
+        if state is not None and version is not None:
+            earlier = {EXISTS: False} if intent.creates else {**intent.known, EXISTS: True}
+            recognisable = len(earlier) > 1 or high <= intent.since
+            history.add_response(high, time, state, earlier if recognisable else None)
+        elif state or stored:
+            assumed = stored if stored.get(EXISTS) is False else {**self.known, EXISTS: True, **stored}
+            history.add(high, time, state or assumed, current=True, baseline=False)
+
+    def erased(self) -> Link:
+        """A link without any values, which is enough to delete the record in the system."""
+        return Link(self.version, {EXISTS: self.exists}, ref=self.ref if self.exists else None, synced=self.synced)
+
+    # -- storage
+
+    def pack(self, policies: Mapping[str, str]) -> bytes:
+        """The link's row.  A history that does not fit into a row is shortened."""
+        packed = codec.pack(self)
+        while len(packed) > ROW_BYTES_MAX and self.history and self.history.moments:
+            self.history.prune(policies, None, keep=len(self.history.moments) // 2)
+            packed = codec.pack(self)
+        return packed
+
+    @staticmethod
+    def unpack(packed: bytes) -> Link:
+        return _decode_link(packed)
+
+
+_decode_link = codec.decoder(Link)
+
+
+def _stored_values(intent: Intent, after: Snapshot, applied: bool) -> Snapshot:
+    """The values of a write that the system has taken, in the system's form.  `after` is its record after the write."""
+    if not applied:
+        return {name: value for name, value in intent.values.items() if after.get(name, UNKNOWN) == value}
+    if after.get(EXISTS) is False and not intent.deletes:
+        return {}  # the record was deleted meanwhile
+    return {name: after.get(name, value) for name, value in intent.values.items()}

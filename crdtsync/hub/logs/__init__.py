@@ -1,0 +1,12 @@
+"""What the hub keeps beside its records: logs, queues and statistics.
+
+| module         | holds                                                                 |
+|----------------|-----------------------------------------------------------------------|
+| `change_log`   | every change of a record, with old and new values                     |
+| `cursors`      | how far each one-way flow has delivered the change log                |
+| `event_log`    | the events that were received, and the ids by which repeats are known |
+| `dead_letters` | quarantined events and failed deliveries                              |
+| `queues`       | each system's inbox, and operators' requests                          |
+| `stats`        | counters and latencies since this node's hub started                  |
+| `metrics`      | the same for each minute, in the store                                |
+"""

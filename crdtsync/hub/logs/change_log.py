@@ -1,0 +1,192 @@
+"""The change log: every change of a record, with old and new values, source, time and transaction.
+
+A page of changes is one compressed row, written in the same batch as the records.  Each run of a hub on a node appends
+to a *segment* of its own for each entity, so a failover or a restored node overwrites nothing.  A segment numbers its
+changes from 0, and a page's key ends with the number of its first change.  A reader therefore knows the key of the next
+page, and notices if retention has removed it.
+"""
+
+from __future__ import annotations
+
+import heapq
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any, Literal
+
+import zstandard
+from msgspec import Struct
+from msgspec.structs import replace
+
+from crdtsync.hub import codec, state
+from crdtsync.hub.links.edit import Time
+from crdtsync.hub.state import ROW_BYTES_MAX, State
+
+ROW_OVERHEAD = 200  # bytes that the store needs for a row beside its value, roughly
+COMPRESSION_LEVEL = 1
+
+ChangeKind = Literal["create", "update", "delete", "erase"]
+
+
+class ChangedRecord(Struct, array_like=True, gc=False):
+    """The start of a `Change`, which is all that a delivery needs."""
+
+    key: str
+    version: int  # of the record after the change
+
+
+class Change(ChangedRecord, gc=False):
+    """What one system changed in one record.  It is stored as a list of its fields, so only append."""
+
+    kind: ChangeKind
+    time: Time  # in the source
+    system: str
+    transaction: str  # empty if the system has none
+    correlation: str
+    # The changed fields, with personal data sealed.  None: the values were erased, or did not fit into a row.
+    old: dict[str, Any] | None
+    new: dict[str, Any] | None
+
+
+class LogPage(Struct, array_like=True):
+    committed: float
+    count: int
+    offset: int  # the size of the segment before this page
+    compressed: bytes  # a list of `Change`
+
+    def changes(self) -> list[Change]:
+        return _decode_changes(zstandard.decompress(self.compressed))
+
+    def changed_records(self) -> list[ChangedRecord]:
+        return _decode_changed_records(zstandard.decompress(self.compressed))
+
+
+class SegmentEnd(Struct, array_like=True):
+    """Of all that was ever appended to a segment."""
+
+    count: int = 0
+    size: int = 0
+
+
+class _Place(Struct):
+    key: str
+    page: LogPage
+    size: int
+
+
+_decode_changes = codec.decoder(list[Change])
+_decode_changed_records = codec.decoder(list[ChangedRecord])
+_decode_page = codec.decoder(LogPage)
+_decode_end = codec.decoder(SegmentEnd)
+
+
+def ends_prefix(entity: str) -> str:
+    """Of the rows that change with every append."""
+    return f"{state.SEGMENTS}{entity}/"
+
+
+def _page_key(entity: str, segment: str, number: int) -> str:
+    return f"{state.CHANGES}{entity}/{segment}/{number:012x}"
+
+
+def _compress(changes: Sequence[Change]) -> bytes:
+    return zstandard.compress(codec.pack(changes), COMPRESSION_LEVEL)
+
+
+def _fitting(changes: Sequence[Change]) -> Iterator[tuple[int, bytes]]:
+    """(number of changes, their compressed form) in pieces that each fit into a row."""
+    compressed = _compress(changes)
+    if len(compressed) <= ROW_BYTES_MAX:
+        yield len(changes), compressed
+    elif len(changes) == 1:
+        yield 1, _compress([replace(changes[0], old=None, new=None)])
+    else:
+        yield from _fitting(changes[: len(changes) // 2])
+        yield from _fitting(changes[len(changes) // 2 :])
+
+
+class ChangeLog:
+    """Reading works on a node and through a client.  Append and erase only under the pipeline's lock."""
+
+    def __init__(self, store: State) -> None:
+        self._store, self._bucket = store, store.bucket
+        self._own_segments: dict[str, str] = {}  # by entity
+
+    # -- reading
+
+    def ends(self, entity: str) -> dict[str, SegmentEnd]:
+        """By segment, oldest first."""
+        prefix = ends_prefix(entity)
+        return {item.key[len(prefix) :]: _decode_end(item.value) for item in self._bucket.items(prefix)}
+
+    def page(self, entity: str, segment: str, number: int) -> LogPage | None:
+        """The page that starts with a segment's change of this number, unless it was removed."""
+        packed = self._bucket.lwwregister(_page_key(entity, segment, number)).value
+        return None if packed is None else _decode_page(packed)
+
+    def changes(self, entity: str) -> Iterator[Change]:
+        """All that the log has of an entity, in the order of their commits."""
+        segments = [self._places(entity, segment) for segment in self.ends(entity)]
+        for place in heapq.merge(*segments, key=lambda place: place.page.committed):
+            yield from place.page.changes()
+
+    def _places(self, entity: str, segment: str) -> Iterator[_Place]:
+        for item in self._bucket.items(f"{state.CHANGES}{entity}/{segment}/"):
+            page = _decode_page(item.value)
+            yield _Place(item.key, page, len(page.compressed) + ROW_OVERHEAD)
+
+    # -- writing
+
+    def rows_to_append(self, entity: str, changes: Sequence[Change]) -> dict[str, bytes]:
+        """The rows that add these changes.  Write them in one batch with the records, before the next call."""
+        segment = self._own_segments.get(entity, "")
+        stored = self._bucket.lwwregister(ends_prefix(entity) + segment).value if segment else None
+        if stored is None:  # the first changes of this run, or retention has removed the whole segment
+            segment = f"{state.unique_id()}-{state.short_digest(self._store.node.name)[:8]}"
+            self._own_segments[entity] = segment
+        end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
+        for count, compressed in _fitting(changes):
+            rows[_page_key(entity, segment, end.count)] = codec.pack(LogPage(time.time(), count, end.size, compressed))
+            end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
+        rows[ends_prefix(entity) + segment] = codec.pack(end)
+        return rows
+
+    def erase(self, entity: str, key: str) -> None:
+        """Remove the values from the changes of a record."""
+        packed_key = codec.pack(key)
+        for item in self._bucket.items(f"{state.CHANGES}{entity}/"):
+            page = _decode_page(item.value)
+            if packed_key not in zstandard.decompress(page.compressed):  # much quicker than decoding the page
+                continue
+            changes = page.changes()
+            kept = [replace(change, old=None, new=None) if change.key == key else change for change in changes]
+            if kept != changes:
+                self._store.rows.put(item.key, replace(page, compressed=_compress(kept)))
+
+    # -- retention
+
+    def segments(self) -> list[tuple[str, str, SegmentEnd]]:
+        """(entity, segment, its end) of all entities, also of those that are no longer in the hub file."""
+        found = []
+        for item in self._bucket.items(state.SEGMENTS):
+            entity, _, segment = item.key.removeprefix(state.SEGMENTS).partition("/")
+            found.append((entity, segment, _decode_end(item.value)))
+        return found
+
+    def expired(self, before: float, bytes_max: int) -> Iterator[str]:
+        """The keys of the oldest pages: all that were committed before a time, and as many more as exceed a size."""
+        size, segments = 0, []
+        for entity, segment, end in self.segments():
+            if (oldest := next(self._places(entity, segment), None)) is not None:
+                size += end.size - oldest.page.offset
+                segments.append(self._places(entity, segment))
+        for place in heapq.merge(*segments, key=lambda place: place.page.committed):
+            if place.page.committed >= before and size <= bytes_max:
+                return
+            size -= place.size
+            yield place.key
+
+    def drop_if_empty(self, entity: str, segment: str, end: SegmentEnd) -> None:
+        """Forget a segment whose pages are all removed, if it still ends where its readers are."""
+        key, pages = ends_prefix(entity) + segment, self._bucket.keys(f"{state.CHANGES}{entity}/{segment}/")
+        if self._bucket.lwwregister(key).value == codec.pack(end) and next(pages, None) is None:
+            self._store.rows.delete(key)

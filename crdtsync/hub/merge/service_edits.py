@@ -1,0 +1,82 @@
+"""Finds the edits that services have made through the store's API.
+
+The merged state has a copy of the values that the hub wrote to the record's map.  Any difference is such an edit.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import Any
+
+from crdtsync.hub.links.edit import EXISTS, next_edit
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.values import plain
+from crdtsync.hub.merge.candidates import Editor, candidates_of
+from crdtsync.hub.merge.policies import Policies
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
+
+log = logging.getLogger("crdtsync.hub")
+
+
+def comparable(stored: dict[str, Any]) -> dict[str, Any]:
+    """A map's values in the form that the hub's own rows have, in which sets and tuples are lists."""
+    values = {}
+    for name, value in stored.items():
+        try:
+            values[name] = plain(value)
+        except (TypeError, ValueError):
+            values[name] = value
+    return values
+
+
+class ServiceEdits:
+    """Of one entity."""
+
+    def __init__(self, fields: Fields, policies: Policies) -> None:
+        self._fields, self._policies = fields, policies
+
+    def note(self, record: Record, editors: list[Editor], stored: dict[str, Any]) -> None:
+        """Turn the differences between a record and its `stored` map into edits of the store."""
+        merged, when = record.merged, record.cause.stored_at or time.time()
+        for name, value in self._differences(record, stored).items():
+            old = merged.values.get(name)
+            if name != EXISTS and value is not None and self._is_merge_result(merged, editors, name, value):
+                record.touch([name])
+            elif name == EXISTS or value != old:
+                policy, seen = self._policies.field(name).merge, max(merged.time_of(name), merged.deleted_at)
+                merged.store_edits[name] = next_edit(policy, merged.store_edits.get(name), old, value, when, seen)
+                record.touch([name])
+                record.merged_changed, record.cause.time = True, max(record.cause.time, when)
+
+    def _differences(self, record: Record, stored: dict[str, Any]) -> dict[str, Any]:
+        merged, ledgers = record.merged, self._fields.ledgers
+        values = {name: value for name, value in stored.items() if name != EXISTS and name not in ledgers}
+        if not values:
+            kept = ledgers if stored else ()  # a movement may have followed the deletion
+            had_values = any(value is not None and name not in kept for name, value in merged.values.items())
+            return {EXISTS: False} if merged.exists and had_values else {}
+        values |= {name: None for name in merged.values if name not in stored and name not in ledgers}
+        changed = self._accepted(record, {name: new for name, new in values.items() if merged.values.get(name) != new})
+        return changed if merged.exists else changed | {EXISTS: True}
+
+    def _accepted(self, record: Record, values: dict[str, Any]) -> dict[str, Any]:
+        """A service's values in the fields' types.  One that does not fit is logged and overwritten."""
+        accepted = {}
+        for name, value in values.items():
+            try:
+                accepted[name] = self._fields.stored_form(record.key, name, value)
+            except (Invalid, ValueError) as error:
+                log.warning("%s: the hub ignores a write through the API: %s", record.name, error)
+                if name in self._fields.personal:
+                    record.updates[name] = None  # it must not stay in clear text
+        return accepted
+
+    def _is_merge_result(self, merged: Merged, editors: list[Editor], name: str, value: Any) -> bool:
+        """Whether a value is the merge of the systems' edits: then another hub wrote it, during a partition."""
+        try:
+            return bool(self._policies.choose(name, candidates_of(merged, editors, name)).value == value)
+        except Exception:
+            return False

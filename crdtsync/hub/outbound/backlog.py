@@ -1,0 +1,201 @@
+"""Which records a flow has yet to deliver.  Its position is stored, and advances only past what was delivered.
+
+A one-way flow reads the change log.  It follows the records' rows through the store's change feed instead while the log
+cannot serve it: for its first copy, after it has fallen behind the log, and while the cluster is at format 1.
+
+A two-way flow always follows the rows, those of its links too.  It writes differences, and one can arise without a
+change of the record, as when the system's edit has lost.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from typing import NamedTuple
+
+from crdtsync.hub import state
+from crdtsync.hub.commit.followers import Follower
+from crdtsync.hub.config.routes import Route, consumer_name
+from crdtsync.hub.logs import cursors
+from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd, ends_prefix
+from crdtsync.hub.logs.cursors import Cursor, Position
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.stored import read_version
+
+log = logging.getLogger("crdtsync.hub")
+
+SKIPPED_MAX = 20_000  # changes that one batch passes over because their records have changed again
+
+
+class Due(NamedTuple):
+    keys: list[str]
+    more: bool  # further records are waiting
+
+
+class Backlog:
+    """Of one flow.  Only the flow's own thread uses it."""
+
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        self._pipeline, self._route = pipeline, route
+        cursor = None if route.two_way else cursors.load(pipeline.state, route.flow.name, route.fingerprint)
+        self._reader: RowReader | LogReader
+        self._reader = RowReader(pipeline, route) if cursor is None else LogReader(pipeline, route, cursor)
+        self._caught_up_at: dict[str, SegmentEnd] | None = None  # the log's ends when the rows' last batch was read
+
+    def next(self, timeout: float) -> Due | None:
+        """The next batch, or None if there is none within `timeout` seconds.  Call `commit` before the next call."""
+        if isinstance(self._reader, LogReader):
+            try:
+                return self._reader.next(timeout)
+            except FellBehind:
+                self._start_again()
+        if self._route.two_way or self._pipeline.standing.format < 2:
+            return self._reader.next(timeout)
+        due = self._catch_up()
+        if due.keys:
+            return due
+        self.commit()
+        return self.next(timeout)
+
+    def _catch_up(self) -> Due:
+        """Read rows until a batch is full or none are left.  In that case the log takes over after the batch."""
+        keys: dict[str, None] = {}
+        while len(keys) < self._route.flow.batch_size:
+            ends = self._pipeline.change_log.ends(self._route.flow.entity)
+            if (due := self._reader.next(0)) is None:
+                self._caught_up_at = ends
+                return Due(list(keys), more=False)
+            keys |= dict.fromkeys(due.keys)
+        return Due(list(keys), more=True)
+
+    def commit(self) -> None:
+        """The last batch is delivered."""
+        self._reader.commit()
+        if self._caught_up_at is not None:
+            self._switch_to_log(self._caught_up_at)
+            self._caught_up_at = None
+
+    def close(self) -> None:
+        self._reader.close()
+
+    def _switch_to_log(self, ends: dict[str, SegmentEnd]) -> None:
+        store, route = self._pipeline.state, self._route
+        positions = {segment: Position(end.count, end.count) for segment, end in ends.items()}
+        cursor = Cursor(route.flow.entity, route.fingerprint, positions, time.time())
+        store.rows.put(state.CURSORS + route.flow.name, cursor)
+        self._reader.close()
+        store.node.delete_consumer(consumer_name(route), bucket=store.name)
+        self._reader = LogReader(self._pipeline, route, cursor)
+
+    def _start_again(self) -> None:
+        store, route = self._pipeline.state, self._route
+        log.warning(
+            "%s has fallen behind the change log, so all its records and deletions are sent again. To avoid that, "
+            "raise `changes` or `changes_bytes_max` in [hub.retention].",
+            route.flow.name,
+        )
+        self._reader.close()
+        store.node.delete_consumer(consumer_name(route), bucket=store.name)  # one may be left from a crash
+        store.rows.delete(state.CURSORS + route.flow.name)
+        self._reader = RowReader(self._pipeline, route)
+
+
+class RowReader:
+    """A consumer of the store's change feed.  A new one starts with all rows."""
+
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        flow, store = route.flow, pipeline.state
+        self._followers, self._name, self._size = pipeline.committer.followers, consumer_name(route), flow.batch_size
+        self._prefixes = [state.merged_prefix(flow.entity), *([route.links] if route.two_way else [])]
+        prefix = state.entity_prefix(flow.entity) if route.two_way else state.merged_prefix(flow.entity)
+        self._consumer = store.node.consumer(self._name, prefix, bucket=store.name, values=False, batch_size=self._size)
+        if route.two_way:
+            self._followers[self._name] = Follower(self._consumer, flow.entity, flow.link)
+
+    def next(self, timeout: float) -> Due | None:
+        batch = self._consumer.next(timeout=timeout)
+        if batch is None:
+            return None
+        names = [change.key for change in batch]
+        keys = [name[len(prefix) :] for prefix in self._prefixes for name in names if name.startswith(prefix)]
+        return Due(list(dict.fromkeys(keys)), len(batch) >= self._size)
+
+    def commit(self) -> None:
+        self._consumer.commit()
+
+    def close(self) -> None:
+        self._followers.pop(self._name, None)
+        self._consumer.close()
+
+
+class FellBehind(Exception):
+    """Retention has removed a page of the change log that the flow had not delivered."""
+
+
+class _OpenPage(NamedTuple):
+    segment: str
+    first: int  # the number of its first change
+    end: int  # and of the change after its last
+    unread: deque[ChangedRecord]
+
+
+class LogReader:
+    """Reads the change log from a cursor."""
+
+    def __init__(self, pipeline: Pipeline, route: Route, cursor: Cursor) -> None:
+        self._store, self._log, self._flow, self._cursor = pipeline.state, pipeline.change_log, route.flow, cursor
+        self._watcher = self._store.node.watch(ends_prefix(cursor.entity), bucket=self._store.name, values=False)
+        self._page: _OpenPage | None = None
+
+    def next(self, timeout: float) -> Due | None:
+        """Raises FellBehind."""
+        ends, deadline = self._log.ends(self._cursor.entity), time.monotonic() + timeout
+        while not self._unread(ends):
+            if self._watcher.next(timeout=max(deadline - time.monotonic(), 0)) is None:
+                return None
+            ends = self._log.ends(self._cursor.entity)
+        self._cursor.positions = {segment: self._cursor.position(segment) for segment in ends}
+        keys: dict[str, None] = {}
+        for _ in range(0, SKIPPED_MAX, self._flow.batch_size):
+            changes = self._read(ends, self._flow.batch_size - len(keys))
+            keys |= dict.fromkeys(self._latest(changes) if self._unread(ends) else [each.key for each in changes])
+            if not self._unread(ends) or len(keys) >= self._flow.batch_size / 2:
+                break
+        return Due(list(keys), self._unread(ends) > 0)
+
+    def _unread(self, ends: dict[str, SegmentEnd]) -> int:
+        return sum(self._cursor.unread(segment, end) for segment, end in ends.items())
+
+    def _read(self, ends: dict[str, SegmentEnd], most: int) -> list[ChangedRecord]:
+        """Take the next changes, and move the cursor past them."""
+        changes: list[ChangedRecord] = []
+        while len(changes) < most and (page := self._page or self._open_page(ends)):
+            changes += [page.unread.popleft() for _ in range(min(most - len(changes), len(page.unread)))]
+            position = Position(page.first if page.unread else page.end, page.end - len(page.unread))
+            self._cursor.positions[page.segment] = position
+            self._page = page if page.unread else None
+        return changes
+
+    def _open_page(self, ends: dict[str, SegmentEnd]) -> _OpenPage | None:
+        for segment, end in ends.items():
+            if self._cursor.unread(segment, end):
+                position = self._cursor.position(segment)
+                page = self._log.page(self._cursor.entity, segment, position.page)
+                if page is None:
+                    raise FellBehind
+                unread = deque(page.changed_records()[position.next - position.page :])
+                return _OpenPage(segment, position.page, position.page + page.count, unread)
+        return None
+
+    def _latest(self, changes: list[ChangedRecord]) -> list[str]:
+        """The keys of those changes that are still their record's last.  A later change delivers any other record."""
+        rows = self._store.rows.packed(state.merged_prefix(self._cursor.entity), [change.key for change in changes])
+        return [change.key for change, row in zip(changes, rows, strict=True) if read_version(row) <= change.version]
+
+    def commit(self) -> None:
+        self._cursor.committed = time.time()
+        self._store.rows.put(state.CURSORS + self._flow.name, self._cursor)
+
+    def close(self) -> None:
+        self._watcher.close()

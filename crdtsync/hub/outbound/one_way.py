@@ -1,0 +1,103 @@
+"""Plans and confirms the writes to a system that the hub does not read.  It gets the whole record when that changes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from crdtsync.hub import state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.outbound.failures import Failures
+from crdtsync.hub.outbound.items import item_for
+from crdtsync.hub.pages import Invalid, Item, Plan
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.merged import VERSION_STEP, Published
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import Work
+
+IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
+
+
+class OneWay:
+    """Its units of work touch no record, so they need no lock."""
+
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        flow, rows = route.flow, pipeline.state.rows
+        self._pipeline, self._rows, self._route, self._flow, self._mapper = pipeline, rows, route, flow, route.mapper
+        self.failures = Failures(pipeline, route)
+        self._selects = bool(flow.map or flow.read_only or (route.mapper.fields.personal and not flow.pii))
+        # A flow that sends only part of the records remembers what it sent, to skip changes of the rest.
+        self._remembers = self._selects or bool(flow.where or flow.transform)
+        self._key_columns = {path for path in flow.key_paths if path not in flow.map}
+        if not self._remembers and not flow.dry_run:
+            rows.put(state.UNNOTED + flow.name, True)
+        self._unnoted = rows.get(state.UNNOTED + flow.name)  # the target may have records that are not remembered
+        self._id = state.digest(flow.name)[:8]
+
+    # -- plan
+
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
+        """`force` writes even what was delivered before.  It never asks for reads, so there is no `earlier` plan."""
+        # Targets that compare versions or ids must not take a forced write for a repeat.
+        extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
+        items = []
+        for key, row in zip(keys, self._rows.packed(state.merged_prefix(self._flow.entity), keys), strict=True):
+            record = read_published(row)
+            if not record.version:
+                continue
+            item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
+            if item is not None:
+                item.write.version += extra
+                item.write.id = f"{self._id}-{state.short_digest(key)}-{item.write.version:x}"
+                items.append(item)
+        return Plan(items)
+
+    def _item(self, key: str, record: Published) -> Item | None:
+        if not record.exists:
+            return item_for(self._mapper, key, record, None, {}) if self._flow.deletes or record.erased else None
+        values = record.values
+        if self._selects or not self._key_columns.isdisjoint(values):
+            values = self._mapper.select(values)
+        return item_for(self._mapper, key, record, values, values)
+
+    def _item_if_changed(self, key: str, record: Published, force: bool) -> Item | None:
+        mapper, sent = self._mapper, self._rows.get(self._sent_key(key), self._unnoted)
+        try:
+            shown = record.exists and mapper.matches(mapper.fields.unseal(record.values))
+        except (Invalid, ValueError) as error:
+            write = Write(key, {}, {}, {}, correlation=record.correlation)
+            return Item(write, mapper.select(record.values), error=str(error))
+        item = self._item(key, record) if shown else None
+        if item is None:  # the target should not have the record
+            may_have = sent or force or not record.exists
+            deletes = record.erased or (self._flow.deletes and may_have)
+            return item_for(mapper, key, record, None, {}) if deletes else None
+        item.digest = state.digest(self._route.fingerprint, sorted(item.write.data.items()))
+        return item if force or item.error or item.digest != sent else None
+
+    def _sent_key(self, key: str) -> str:
+        return state.SENT + state.digest(self._flow.name, key)
+
+    def sending(self, items: list[Item]) -> None:
+        """Store what has to survive a crash during the write."""
+        if self._remembers:
+            work = Work(self._pipeline.state)
+            work.late = {self._sent_key(item.write.key): IN_DOUBT for item in items}
+            self._pipeline.committer.commit(work)
+
+    # -- confirm
+
+    def unanswered(self, items: list[Item]) -> None:
+        """The system may or may not have applied these.  They are sent again as they are then."""
+
+    def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
+        """Store the results of the items.  `retry` is not final."""
+        if not (self._remembers or self.failures.any or any(result.status == "rejected" for result in results)):
+            return
+        work = Work(self._pipeline.state)
+        for item, result in zip(items, results, strict=True):
+            self.failures.note(work, item, result, attempts[item.write.key])
+            if self._remembers and result.status == "ok":
+                work.late[self._sent_key(item.write.key)] = item.digest or ("" if self._unnoted else None)
+        self._pipeline.committer.commit(work)

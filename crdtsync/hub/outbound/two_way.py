@@ -1,0 +1,198 @@
+"""Plans and confirms the writes to a system that the hub also reads.  It gets the fields in which it differs."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Sequence
+
+from crdtsync.hub import state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.edits.aliases import note_aliases
+from crdtsync.hub.links.edit import EXISTS, UNKNOWN, Snapshot
+from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.outbound.failures import Failures
+from crdtsync.hub.outbound.items import item_for_intent
+from crdtsync.hub.outbound.two_way_settled import SettledTwoWay
+from crdtsync.hub.pages import Invalid, Item, Plan
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+
+
+class TwoWay:
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
+        self._ledgers = route.mapper.fields.ledgers
+        self._settled = SettledTwoWay(route)
+        self.failures = Failures(pipeline, route)
+
+    # -- plan
+
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
+        """`force` writes even what was refused before.
+
+        `earlier` is a plan whose reads have now been made.  With it, no more reads are asked for.
+        """
+        plan, wanted = Plan(), []
+        with self._pipeline.work() as work:
+            records = work.entity(self._flow.entity)
+            records.load(keys)
+            for key in self._settled.plan(records, keys, plan.items):
+                record = records.record(key)
+                link = work.link(record, self._route.links)
+                if intent := self._consider(plan, record, link, force, earlier):
+                    wanted.append((record, link, intent))
+            for record, link, intent in () if plan.refs or plan.catch_up else wanted:
+                if item := self._item(record, link, intent):
+                    plan.items.append(item)
+        return plan
+
+    def _consider(self, plan: Plan, record: Record, link: Link, force: bool, earlier: Plan | None) -> Intent | None:
+        """The write that a record needs, if any.  Reads that have to come first are added to `plan`."""
+        self._note_failed_attempt(record, link)  # if the hub was stopped during it
+        if link.intent is not None:
+            return link.intent
+        if earlier is None and link.history and link.history.ambiguous and link.ref:
+            plan.refs.append(link.ref)
+            plan.doubts[record.key] = link.history.alternatives()
+            return None
+        intent = self._intent(record.merged, link, force)
+        if intent is None:
+            return None
+        if earlier is None:
+            plan.catch_up |= self._stock_is_unexplained(link, intent)
+        elif not force and self._newly_in_doubt(link, intent, earlier.doubts.get(record.key, {})):
+            return None  # its link has changed since this batch was read, so a later batch has it again
+        return intent
+
+    def _intent(self, merged: Merged, link: Link, force: bool) -> Intent | None:
+        if not merged.version or (link.unmerged and link.unmerged != merged.inputs.get(self._flow.link)):
+            return None  # writing before another node has merged this system's edit would undo the edit
+        values = self._differences(merged, link)
+        if link.refused and not force and (EXISTS not in values or values == link.refused):
+            values = {name: value for name, value in values.items() if link.refused.get(name, UNKNOWN) != value}
+        if not values:
+            return None
+        times = {name: merged.time_of(name) for name in values}
+        known = {name: link.known[name] for name in values if name != EXISTS and name in link.known}
+        return Intent(state.unique_id(), values, times, known, link.version)
+
+    def _differences(self, merged: Merged, link: Link) -> Snapshot:
+        """What the system lacks of a record, as far as the flow may write it."""
+        flow = self._flow
+        if not merged.exists:
+            return {EXISTS: False} if link.exists and (flow.deletes or merged.erased) else {}
+        values = self._mapper.select(merged.values)
+        if not link.exists:
+            return {**values, EXISTS: True} if flow.creates and (flow.deletes or not link.known) else {}
+        return {name: value for name, value in values.items() if not merged.held(name) and not link.has(name, value)}
+
+    def _newly_in_doubt(self, link: Link, intent: Intent, doubts: Snapshot) -> bool:
+        """Whether a snapshot that came after the earlier plan disputes a field, which must be read before a write.
+
+        Stock is left out: a product that sells all the time would never be written.
+        """
+        alternatives = link.history.alternatives() if link.history else {}
+        return any(
+            name in intent.values and name not in self._ledgers and values != doubts.get(name)
+            for name, values in alternatives.items()
+        )
+
+    def _stock_is_unexplained(self, link: Link, intent: Intent) -> bool:
+        """Whether the system's stock level is not the one that the hub gave it, as after a sale there."""
+        given = {name: written.stored for name, written in link.written.items()}
+        return any(given.get(name) != intent.known[name] for name in self._ledgers & intent.known.keys())
+
+    def _item(self, record: Record, link: Link, intent: Intent) -> Item | None:
+        """Also notes the write in the link."""
+        ref = None if intent.creates and not link.exists else link.ref
+        item = item_for_intent(self._mapper, record.key, record.merged, intent, ref)
+        if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):
+            record.dirty[self._route.links] = self._route.rules
+        return item
+
+    def sending(self, items: list[Item]) -> None:
+        """Store what has to survive a crash during the write."""
+        if self._route.rules.history:
+            self._pipeline.state.node.sync()  # the intents
+
+    # -- confirm
+
+    def unanswered(self, items: list[Item]) -> None:
+        """The system may or may not have applied these."""
+        with self._pipeline.work() as work:
+            for record in work.records(self._flow.entity, [item.write.key for item in items]):
+                self._note_failed_attempt(record, work.link(record, self._route.links))
+
+    def _note_failed_attempt(self, record: Record, link: Link) -> None:
+        if link.intent is not None and not link.intent.failed:
+            self._store_link(record, link.unanswered(self._route.rules))
+
+    def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
+        """Store the results of the items.  `retry` is not final."""
+        now = time.time()
+        with self._pipeline.work() as work:
+            records = work.entity(self._flow.entity)
+            records.load(item.write.key for item in items)
+            for item, result in zip(items, results, strict=True):
+                event = result.event
+                when = now if event is None or event.time is None else min(event.time, now)
+                after = None if result.status == "retry" else self._snapshot(item.write.key, event)
+                if self._settled.confirm(records, item, result, after, when):
+                    self.failures.note(work, item, result, 0)
+                else:
+                    self._confirm(work, item, result, after, when, attempts[item.write.key])
+
+    def _confirm(
+        self, work: Work, item: Item, result: Result, after: Snapshot | None, when: float, attempts: int
+    ) -> None:
+        """`after` is the record as the system has returned it, at the time `when`."""
+        assert item.intent is not None
+        route, event = self._route, result.event
+        record = work.record(self._flow.entity, item.write.key)
+        link = work.link(record, route.links)
+        if result.status == "retry":
+            self._store_link(record, link.unanswered(route.rules))
+            return
+        link.refused = self._refused(record, link, item.intent, result)
+        if result.status != "ok" or not link.refused:
+            self.failures.note(work, item, result, attempts)
+        version = None if event is None else event.time if event.version is None else event.version
+        intent, applied = link.intent or item.intent, result.status == "ok"
+        self._store_link(record, link.answered(route.rules, intent, after, version, when, applied=applied))
+        if event is not None and event.ref is not None:
+            link.ref = event.ref
+            note_aliases(work, route, record.key, event)
+        if record.merged.erased:
+            record.links[route.links] = link.erased()
+
+    def _refused(self, record: Record, link: Link, intent: Intent, result: Result) -> Snapshot:
+        """The values that are not sent again.  They must not hold up the record's other fields, such as stock."""
+        sent, wanted = intent.values, record.merged.values
+        refused = {
+            name: value for name, value in link.refused.items() if name not in sent and wanted.get(name) == value
+        }
+        if result.status != "rejected":
+            return refused
+        suspects = {name: value for name, value in sent.items() if name not in self._ledgers}
+        return sent if EXISTS in sent else refused | (suspects or sent)
+
+    def _snapshot(self, key: str, event: Event | None) -> Snapshot | None:
+        if event is None:
+            return None
+        if event.deleted:
+            return {EXISTS: False}
+        try:
+            values = self._route.reading.read(event.data)
+        except Invalid:
+            return None  # its webhook or the next poll is quarantined, with the reason
+        return None if values is None else {**self._mapper.fields.seal(key, values), EXISTS: True}
+
+    def _store_link(self, record: Record, edited: list[str]) -> None:
+        record.dirty[self._route.links] = self._route.rules
+        if edited:
+            record.touch(edited)

@@ -1,0 +1,52 @@
+"""The write stage: calls the connector with a batch of items, at the flow's rate."""
+
+from __future__ import annotations
+
+import time
+
+from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.connector_faults import check_results, describe
+from crdtsync.hub.outbound.one_way import OneWay
+from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.pages import Item
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.worker import Worker, explain
+
+ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError)  # a connector chokes on an item
+
+
+class Writer:
+    def __init__(self, flow: Flow, planner: OneWay | TwoWay, worker: Worker) -> None:
+        self._flow, self._planner, self._worker = flow, planner, worker
+        self._free_at = 0.0  # when the rate limit allows the next write
+
+    def write(self, items: list[Item]) -> list[Result]:
+        """One result for each item.  Raises Unavailable if the system as a whole fails."""
+        flow, planner, sendable = self._flow, self._planner, [item for item in items if not item.error]
+        if flow.rate:
+            self._worker.sleep(self._free_at - time.monotonic())
+            self._free_at = time.monotonic() + len(sendable) / flow.rate
+        planner.sending(sendable)
+        started = time.monotonic()
+        try:
+            results = iter(self._call(sendable) if sendable else ())
+        except Exception as error:
+            planner.unanswered(sendable)
+            wait = error.retry_after if isinstance(error, Unavailable) else 0
+            raise Unavailable(planner.failures.scrub(explain(error), *sendable), retry_after=wait) from error
+        self._worker.pipeline.stats.latency(flow.name, "deliver", [time.monotonic() - started], len(sendable))
+        self._worker.succeeded()
+        return [Result("rejected", item.error) if item.error else next(results) for item in items]
+
+    def _call(self, items: list[Item]) -> list[Result]:
+        """Halve a batch that the connector chokes on, so that one item does not hold up the others."""
+        connector, writes = self._worker.connector, [item.write for item in items]
+        try:
+            results = connector.write(self._flow, writes)
+        except ITEM_ERRORS as error:
+            self._worker.disconnect()
+            if len(items) == 1:
+                return [Result("retry", f"The connector failed with {describe(error)}")]
+            return [*self._call(items[: len(items) // 2]), *self._call(items[len(items) // 2 :])]
+        check_results(results, writes)
+        return results

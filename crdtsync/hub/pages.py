@@ -1,0 +1,95 @@
+"""What the stages hand to each other.  A page is a list of one of these structs; `pipeline.py` shows their order."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from msgspec import Struct
+
+from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.links.edit import Snapshot, Version
+from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.spec import Flow
+
+Outcome = Literal["applied", "unchanged", "duplicate", "filtered", "ignored", "quarantined", "dry_run"]
+
+
+class Invalid(Exception):
+    """An event or a record that cannot be used.  The message says why, and holds no personal data."""
+
+    def __init__(self, reason: str, *, waits_for: str = "") -> None:
+        super().__init__(reason)
+        self.waits_for = waits_for  # the record whose arrival would make it valid
+
+
+class Origin(Struct, frozen=True):
+    """How a page of events came in."""
+
+    kind: Literal["stream", "poll", "scan", "inbox"]
+    received: float
+    flow: str = ""  # only this flow takes them
+    baseline: bool = False  # they come from a backfill
+    attempts: int = 0  # of a dead letter that is replayed
+    filling: frozenset[str] = frozenset()  # flows whose first backfill since their mapping changed is not complete
+
+
+class Arrival(Struct, gc=False):
+    """From the read stage: an event, with what it leaves out filled in."""
+
+    event: Event
+    origin: Origin
+    time: float  # of the change
+    version: Version
+    correlation: str
+    duplicate: bool = False  # an event with its id was applied before
+    trace: str = ""  # the context of its span; see `tracing/context.py`
+
+
+class Reading(Struct, gc=False):
+    """From the map stage: an event as one flow reads it.  A flow of movements gets it unmapped."""
+
+    arrival: Arrival
+    flow: Flow
+    key: str | None = None  # None: the event names its records by an alias
+    values: dict[str, Any] | None = None  # typed, in clear text; None for a deletion, or if the transform dropped it
+    old_key: str | None = None  # if the change has altered the key
+    filtered: bool = False  # the flow's `where` does not match
+    error: Invalid | None = None  # why the event cannot be assigned to records
+    values_error: Invalid | None = None  # why it has no `values`.  That counts only if one of its records takes it
+
+
+class Finding(Struct, gc=False):
+    """From the stage that finds edits: what a reading meant.  The edits themselves are in the records' links."""
+
+    reading: Reading
+    outcome: Outcome
+    records: list[str]  # such as "product:A-1"
+    error: Invalid | None = None  # why it is quarantined
+
+
+class Summary(Struct, gc=False):
+    """What became of an event in all its flows, for the logs, statistics and traces."""
+
+    arrival: Arrival
+    findings: list[Finding]
+    outcome: Outcome
+    records: list[str]
+
+
+class Item(Struct, gc=False):
+    """From the plan stage: a write, with what the confirm stage needs to know of it."""
+
+    write: Write
+    values: Snapshot  # the entity's fields that it sends, with personal data sealed
+    error: str = ""  # why it cannot be sent
+    digest: str = ""  # one-way: of its content
+    intent: Intent | None = None  # two-way
+
+
+class Plan(Struct):
+    """The items of a batch, or what has to be read from the system before they can be planned."""
+
+    items: list[Item] = []
+    refs: list[Any] = []  # of records whose state in the system is in doubt: fetch them, and plan again
+    catch_up: bool = False  # a stock level differs without a known cause: read the orders, and plan again
+    doubts: dict[str, Snapshot] = {}  # by key, the `History.alternatives` behind `refs`

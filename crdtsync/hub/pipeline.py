@@ -1,0 +1,184 @@
+"""The state that all of a hub's threads share, and the one way in which they change records.
+
+An edit passes through these stages, a page at a time.  `pages.py` has what they hand to each other.
+
+| stage         | folder     | takes                 | gives                                           |
+|---------------|------------|-----------------------|-------------------------------------------------|
+| 1. read       | `inbound`  | a connector's events  | arrivals                                        |
+| 2. map        | `mapping`  | arrivals              | readings: keys and typed fields                 |
+| 3. find edits | `edits`    | readings              | findings, and edits in the records' links       |
+| 4. merge      | `merge`    | records with edits    | merged records, and their changes               |
+| 5. commit     | `commit`   | the unit of work      | rows, maps and the change log, in the store     |
+| 6. plan       | `outbound` | the keys that are due | items                                           |
+| 7. write      | `outbound` | items                 | a connector's results                           |
+| 8. confirm    | `outbound` | items and results     | links and dead letters, which are committed too |
+
+`inbound/intake.py` runs the first five, and `outbound/delivery.py` the last three.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from crdtsync.hub import state
+from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.config.routes import compile_routes
+from crdtsync.hub.links.edit import ACCUMULATING
+from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.logs.event_log import EventLog
+from crdtsync.hub.logs.stats import Stats
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.merge.conflicts import Conflicts
+from crdtsync.hub.merge.merger import Merger
+from crdtsync.hub.pii import Cipher
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Layout, Work, merged_links
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.state import LinkInfo, State
+from crdtsync.hub.tracing.context import HISTORY_MAX
+
+if TYPE_CHECKING:
+    from crdtsync import Node
+    from crdtsync.hub.tracing.inbound import InboundSpans
+
+
+class FairLock:
+    """A reentrant lock that a busy thread cannot take again before one that waits, as it can a plain one."""
+
+    def __init__(self) -> None:
+        self._lock, self._turnstile = threading.Lock(), threading.Lock()
+        self._owner, self._depth = 0, 0
+
+    def __enter__(self) -> None:
+        if self._owner != threading.get_ident():
+            with self._turnstile:
+                self._lock.acquire()
+            self._owner = threading.get_ident()
+        self._depth += 1
+
+    def __exit__(self, *_: object) -> None:
+        self._depth -= 1
+        if not self._depth:
+            self._owner = 0
+            self._lock.release()
+
+
+class Standing(Struct, frozen=True):
+    """This node's place among the hubs of its cluster."""
+
+    format: int  # of the state that it may write
+    merging: bool = True  # it is the node that merges
+    alone: bool = True  # no other node has, or is meant to have, a hub
+    systems: frozenset[str] = frozenset()  # that it runs
+
+
+class Pipeline:
+    """It has no threads and no connections, so a test can drive it step by step."""
+
+    def __init__(self, node: Node, config: HubConfig, spans: InboundSpans | None = None) -> None:
+        self.config, self.state, self.stats = config, State(node, config.hub.bucket), Stats()
+        self.spans = spans  # None unless tracing is on
+        self.state.check_held()
+        self.cipher = Cipher.of(config)
+        self.routes = compile_routes(config, self.cipher)
+        self.event_log = EventLog(self.state, config.hub.retention.event_ids)
+        self.change_log = ChangeLog(self.state)
+        self.committer = Committer(self.state, self.change_log)
+        self.conflicts = Conflicts(self.state, self.stats)
+        self.links = {entity: self._links_of(entity) for entity in config.entities}
+        self.mergers = {entity: self._merger_of(entity) for entity in config.entities}
+        self.lock = FairLock()
+        self.unfollowed: set[str] = set()  # entities whose writes through the API the merger has yet to catch up with
+        self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
+        self.behind: set[str] = set()  # critical flows that have a backlog and are working it off
+        self.standing = Standing(self.state.rows.get(state.FORMAT_KEY, state.FORMAT))
+        self.layouts = {entity: self._layout_of(entity) for entity in config.entities}
+
+    def _links_of(self, entity: str) -> dict[str, LinkInfo]:
+        """All that it has ever had, by the prefix of their rows."""
+        links = self.state.links(entity)
+        for route in self.routes.values():
+            flow = route.flow
+            if flow.entity == entity and flow.inbound and not flow.movements:
+                links[route.links] = LinkInfo(flow.system, flow.link, merged=not flow.dry_run)
+        return links
+
+    def _merger_of(self, entity: str) -> Merger:
+        links, systems = merged_links(self.links[entity]), list(self.config.systems)
+        readers = [
+            route
+            for route in self.routes.values()
+            if route.flow.entity == entity and route.flow.inbound and not (route.flow.movements or route.flow.dry_run)
+        ]
+        readers.sort(key=lambda route: systems.index(route.flow.system))
+        return Merger(Fields(self.config.entities[entity], self.cipher), readers, links, self.conflicts)
+
+    def _layout_of(self, entity: str) -> Layout:
+        standing, links = self.standing, merged_links(self.links[entity])
+        policies = {field.merge for field in self.config.entities[entity].fields.values()}
+        exact = not any(route.rules.history for route in self.routes.values() if route.links in links)
+        fits = exact and policies.isdisjoint({"ledger", *ACCUMULATING})
+        # A settled row holds all links.  If two nodes wrote different ones during a partition, one would be lost.
+        one_writer = standing.alone or (len(links) <= 1 and all(i.system in standing.systems for i in links.values()))
+        settles = standing.format >= 2 and standing.merging and fits and one_writer
+        return Layout(links, settles, standing.alone)
+
+    @property
+    def merging(self) -> bool:
+        return self.standing.merging
+
+    def take_standing(self, standing: Standing) -> None:
+        with self.lock:
+            if standing != self.standing:
+                self.standing = standing
+                self.layouts = {entity: self._layout_of(entity) for entity in self.config.entities}
+
+    def stop_merging(self) -> None:
+        """It takes no lock, since a thread that was abandoned may hold it."""
+        self.layouts = {entity: replace(layout, settles=False) for entity, layout in self.layouts.items()}
+        self.standing = replace(self.standing, merging=False)
+
+    @contextmanager
+    def work(self) -> Iterator[Work]:
+        """A unit of work.  At its end, the records that it touched go through the merge and commit stages."""
+        with self.lock:
+            work = Work(self.state, self.layouts)
+            yield work
+            self.committer.post_movements(work)
+            for records in work.entities.values():
+                for record in records.expanded.values():
+                    if record.to_merge:
+                        self._merge(work, record)
+            self.committer.commit(work, merging=self.merging or self.standing.alone)
+
+    def _merge(self, work: Work, record: Record) -> None:
+        if not self.merging:
+            self._leave_unmerged(record)
+        elif self.spans:
+            self.spans.merge(self.mergers[record.entity], work, record)
+        else:
+            self.mergers[record.entity].merge(work, record)
+
+    def _leave_unmerged(self, record: Record) -> None:
+        """Mark the record's edits for the node that merges."""
+        for prefix in record.dirty:
+            link = record.links[prefix]
+            waiting = link.traces if self.spans and link.unmerged not in record.merged.inputs.values() else []
+            link.unmerged, link.traces = state.unique_id(), [*waiting, *record.cause.traces][-HISTORY_MAX:]
+
+    def cipher_for(self, system: str) -> Cipher | None:
+        """The cipher for a system's raw events, if they can hold personal data.
+
+        That is so for every system that touches an entity with personal fields, whichever fields it maps.
+        """
+        entities = {flow.entity for flow in self.config.flows_of(system)}
+        return self.cipher if any(self.mergers[name].fields.personal for name in entities) else None
+
+    def paused(self, flow: Flow) -> bool:
+        return self.state.rows.get(state.PAUSED + flow.name) is not None

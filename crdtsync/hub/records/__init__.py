@@ -1,0 +1,15 @@
+"""The sync state of records, as the stages load and change it.
+
+A record is stored in one of two forms.  *Expanded*, it has a row for its merged state and a row for each link, and
+every rule applies to it.  *Settled*, it has one small row, on which the stages carry out ordinary changes directly.
+Whatever that row cannot express expands the record, and it settles again once it fits.  Both give the same results.
+
+| module     | job                                                                         |
+|------------|-----------------------------------------------------------------------------|
+| `merged`   | the merged state: the values that the hub publishes, and where they are from |
+| `record`   | an expanded record while a page is processed                                |
+| `settled`  | the row of a settled record                                                 |
+| `settling` | converts between the two forms                                              |
+| `stored`   | reads a record's row, in whichever form and format it is                    |
+| `work`     | the records of one page: read once, changed in memory, committed once       |
+"""

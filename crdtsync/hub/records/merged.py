@@ -1,0 +1,115 @@
+"""The merged state of one record: the values that the hub publishes, and how it arrived at them.
+
+The structs are stored as lists of their fields, so only append.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub import codec
+from crdtsync.hub.links.edit import NEVER, Edit, Time
+from crdtsync.hub.tracing.context import TraceMark
+
+VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
+HOLDING = ("manual", "review", "error")  # kinds of open conflict that freeze a field
+
+
+def next_version(version: int) -> int:
+    """Microseconds since 1970, in steps, and always growing."""
+    return max(version + VERSION_STEP, time.time_ns() // (1000 * VERSION_STEP) * VERSION_STEP)
+
+
+class Winner(Struct, array_like=True, gc=False):
+    """The edit that a field has its value from."""
+
+    system: str
+    time: Time
+
+
+class ConflictMark(Struct, array_like=True):
+    """A field's latest conflict."""
+
+    id: str
+    kind: str  # empty unless it is open
+    since: Time | None = None  # of one in the review queue: the time of its earlier side
+
+
+class Decision(Struct, array_like=True):
+    """A person's choice of a field's value."""
+
+    edit: Edit
+    system: str  # whose rank it has
+    replaced: dict[str, Time]  # by link, the time of the edit that it replaces
+
+
+class Published(Struct, array_like=True):
+    """What flows deliver.  The rows of both forms of a record start with these fields."""
+
+    version: int = 0  # 0: the hub has never had the record
+    time: Time = 0  # of the last change, in its source
+    correlation: str = ""
+    exists: bool = False
+    erased: bool = False
+    values: dict[str, Any] = {}
+
+
+class Provenance(Struct, array_like=True):
+    """The fields of `Merged` that only merging needs.  They are packed by themselves, so that flows can skip them."""
+
+    winners: dict[str, Winner]
+    deleted_at: Time
+    store_edits: dict[str, Edit]
+    conflicts: dict[str, ConflictMark]
+    decisions: dict[str, Decision]
+    inputs: dict[str, str]
+    mirrored: dict[str, Edit] | None
+    last_settled: bytes | None = None
+
+
+class Merged(Published):
+    winners: dict[str, Winner] = {}  # by field
+    deleted_at: Time = NEVER  # edits up to this time belong to a record that was deleted
+    store_edits: dict[str, Edit] = {}  # made through the ordinary API
+    conflicts: dict[str, ConflictMark] = {}
+    decisions: dict[str, Decision] = {}
+    inputs: dict[str, str] = {}  # by link, its `Link.unmerged` at the last merge
+    traces: list[TraceMark] = []  # of the last edits, while tracing is on
+    # Only the node that runs a system writes the row of its link.  Until it has, the link is derived from one of these.
+    mirrored: dict[str, Edit] | None = None  # the edits of a link in the short form of format 1
+    last_settled: bytes | None = None  # the record's row before it expanded
+
+    def open_conflict(self, name: str) -> str:
+        """The kind of the open conflict about a field, or ""."""
+        return self.conflicts[name].kind if name in self.conflicts else ""
+
+    def held(self, name: str) -> bool:
+        """Whether a field waits for a person.  Two-way systems keep their own values meanwhile."""
+        return self.open_conflict(name) in HOLDING
+
+    def time_of(self, name: str) -> Time:
+        """Of the edit that a field has its value from."""
+        return self.winners[name].time if name in self.winners else NEVER
+
+    def current_traces(self) -> list[TraceMark]:
+        """None, once an edit without a trace has followed."""
+        return self.traces if self.traces and self.traces[-1].version == self.version else []
+
+    def pack(self) -> bytes:
+        """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
+        provenance = Provenance(
+            self.winners,
+            self.deleted_at,
+            self.store_edits,
+            self.conflicts,
+            self.decisions,
+            self.inputs,
+            self.mirrored,
+            self.last_settled,
+        )
+        row = [self.version, self.time, self.correlation, self.exists, self.erased, self.values, codec.pack(provenance)]
+        traces = self.current_traces()
+        return codec.pack([*row, traces] if traces else row)

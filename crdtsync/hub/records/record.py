@@ -1,0 +1,80 @@
+"""A record while a page is processed: what was read of it, and what the stages have changed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from crdtsync.hub.links.edit import Rules
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.pages import Arrival
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.settled import Settled
+from crdtsync.hub.tracing.context import HISTORY_MAX
+
+
+class SettledRecord(Struct, gc=False):
+    """A record in its settled form."""
+
+    entity: str
+    key: str
+    state: Settled
+    changed: bool = False  # `state` has to be stored
+    updates: dict[str, Any] = {}  # for its map
+
+
+class Cause(Struct):
+    """What led to a merge."""
+
+    time: float = 0  # of the last event; 0 if that has none
+    correlation: str = ""
+    system: str = ""  # of the last event
+    transaction: str = ""
+    traces: list[str] = []  # the contexts of the traced events
+    stored_at: float = 0  # when a service last wrote to the map, if that is known
+    resolved: list[str] = []  # fields that a person has just decided
+
+
+class Record(Struct):
+    """A record in its expanded form."""
+
+    entity: str
+    key: str
+    merged: Merged
+    inherited: dict[str, Link] = {}  # by prefix, the links that are in the record's row; see `stored.read_record`
+    unwritten: dict[str, Any] = {}  # values that it got on this page while it was settled, and that its map lacks
+    # Set by the stages that find edits, plan and confirm.
+    links: dict[str, Link] = {}  # by prefix, those that were asked for
+    dirty: dict[str, Rules] = {}  # by prefix, the links to store
+    to_merge: bool = False
+    to_settle: bool = False  # if it can be, even though it has not changed
+    edited: set[str] | None = msgspec.field(default_factory=set)  # the fields to merge; None for all
+    cause: Cause = msgspec.field(default_factory=Cause)
+    # Set by the merge stage.
+    merged_changed: bool = False
+    updates: dict[str, Any] = {}  # for its map
+    delete: bool = False  # its map
+    rows: dict[str, Any] = {}  # other rows that change with it, such as conflicts; None deletes a row
+
+    @property
+    def name(self) -> str:
+        """Its key in the store."""
+        return f"{self.entity}:{self.key}"
+
+    def caused_by(self, arrival: Arrival, system: str) -> None:
+        cause = self.cause
+        cause.time = 0 if arrival.origin.baseline else arrival.time
+        cause.correlation, cause.system, cause.transaction = arrival.correlation, system, arrival.event.transaction
+        if arrival.trace and arrival.trace not in cause.traces:
+            cause.traces = [*cause.traces, arrival.trace][-HISTORY_MAX:]
+
+    def touch(self, fields: Iterable[str] | None) -> None:
+        """Have these fields merged, or all."""
+        self.to_merge = True
+        if fields is None:
+            self.edited = None
+        elif self.edited is not None:
+            self.edited.update(fields)

@@ -1,0 +1,175 @@
+"""A unit of work: the records and other rows that one page reads and changes.  `commit/` writes it to the store."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from crdtsync.hub import state
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.logs.change_log import Change
+from crdtsync.hub.records import stored
+from crdtsync.hub.records.record import Record, SettledRecord
+from crdtsync.hub.records.settled import Settled
+from crdtsync.hub.state import LinkInfo, State
+
+
+class Layout(Struct, frozen=True):
+    """How this node stores the records of one entity at present."""
+
+    links: dict[str, LinkInfo]  # by prefix, all whose edits are merged
+    settles: bool = False  # it may write settled rows, which hold the links too
+    alone: bool = False  # no other node has a hub, so a settled record has no link rows
+
+
+class Post(Struct):
+    """A movement for a ledger."""
+
+    record: str  # its key in the store
+    ledger: str
+    id: str
+    amount: int
+    time: float
+
+
+class EntityWork:
+    """The records of one entity in a unit of work.  Each is in at most one of `settled` and `expanded`."""
+
+    def __init__(self, store: State, entity: str, layout: Layout) -> None:
+        self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
+        self.settled: dict[str, SettledRecord] = {}
+        self.expanded: dict[str, Record] = {}
+        self.changes: list[Change] = []  # for the change log
+        self._store = store
+        self._rows: dict[str, bytes | None] = {}  # by key
+        self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
+
+    def load(self, keys: Iterable[str]) -> None:
+        """Read the rows of many records in bulk.  Any other record is read when it is asked for."""
+        rows = self._store.rows
+        new = [key for key in dict.fromkeys(keys) if key not in self._rows]
+        self._rows.update(zip(new, rows.packed(self.prefix, new), strict=True))
+        if self.layout.alone:
+            new = [key for key in new if (row := self._rows[key]) is None or not stored.is_settled(row)]
+        for prefix in self.layout.links:
+            for key, row in zip(new, rows.packed(prefix, new), strict=True):
+                if row is not None:
+                    self._link_rows.setdefault(key, {})[prefix] = row
+
+    def _row(self, key: str) -> bytes | None:
+        if key not in self._rows:
+            self.load([key])
+        return self._rows[key]
+
+    def link_rows(self, key: str) -> Collection[str]:
+        """The prefixes under which a record that was loaded has a link in the store."""
+        return self._link_rows.get(key, ())
+
+    def map_of(self, key: str) -> dict[str, Any]:
+        """The record as clients see it now.  It is read only for a record that is about to be merged."""
+        values: dict[str, Any] = self._store.bucket.map(f"{self.entity}:{key}").value
+        return values
+
+    # -- the settled form
+
+    def is_stored_settled(self, key: str) -> bool:
+        row = self._row(key)
+        return row is not None and stored.is_settled(row)
+
+    def settled_record(self, key: str) -> SettledRecord | None:
+        """None unless the record is settled, and may stay so."""
+        record = self.settled.get(key)
+        if record is not None or not self.layout.settles or key in self.expanded:
+            return record
+        row = self._row(key)
+        if row is None or key in self._link_rows or not stored.is_settled(row):
+            return None
+        record = self.settled[key] = SettledRecord(self.entity, key, Settled.unpack(row))
+        return record
+
+    def may_create_settled(self, key: str) -> bool:
+        """Whether the hub has no trace of a record, and may store it in the settled form."""
+        if not self.layout.settles or key in self.expanded or key in self.settled:
+            return False
+        return self._row(key) is None and key not in self._link_rows
+
+    # -- the expanded form
+
+    def record(self, key: str) -> Record:
+        """Expand the record if it is settled.  One that the hub does not have is empty."""
+        record = self.expanded.get(key)
+        if record is None:
+            settled = self.settled.pop(key, None)
+            changed = settled is not None and settled.changed
+            merged, links = stored.read_record(settled.state.pack() if settled and changed else self._row(key))
+            inherited = {state.link_prefix(self.entity, name): link for name, link in links.items()}
+            record = self.expanded[key] = Record(self.entity, key, merged, inherited, merged_changed=changed)
+            record.unwritten = settled.updates if settled else {}
+        return record
+
+    def link(self, record: Record, prefix: str) -> Link:
+        link = record.links.get(prefix)
+        if link is None:
+            if prefix in self.layout.links:
+                row = self._link_rows.get(record.key, {}).get(prefix)
+            else:
+                (row,) = self._store.rows.packed(prefix, [record.key])
+            link = stored.read_link(row, record.merged) if row is not None else record.inherited.get(prefix) or Link()
+            record.links[prefix] = link
+        return link
+
+
+class Work:
+    """To change records with it, hold the pipeline's lock.  Operators' tools use one just to read."""
+
+    def __init__(self, store: State, layouts: Mapping[str, Layout] | None = None) -> None:
+        self.state, self._layouts = store, layouts or {}
+        self.entities: dict[str, EntityWork] = {}
+        self.before_deletion: dict[str, bytes] = {}  # by the key of their row: links that this page has seen deleted
+        self.early: dict[str, Any] = {}  # rows to write before the records, because a repeat of them is harmless
+        self.late: dict[str, Any] = {}  # rows to write with or after the last record, such as a position
+        self.posts: dict[str, list[Post]] = {}  # by the key of their document's row in `late`
+
+    def entity(self, name: str) -> EntityWork:
+        found = self.entities.get(name)
+        if found is None:
+            layout = self._layouts.get(name) or Layout(merged_links(self.state.links(name)))
+            found = self.entities[name] = EntityWork(self.state, name, layout)
+        return found
+
+    def record(self, entity: str, key: str) -> Record:
+        return self.entity(entity).record(key)
+
+    def records(self, entity: str, keys: list[str]) -> list[Record]:
+        """Like `record` for each key, but read in bulk."""
+        records = self.entity(entity)
+        records.load(keys)
+        return [records.record(key) for key in keys]
+
+    def link(self, record: Record, prefix: str) -> Link:
+        return self.entities[record.entity].link(record, prefix)
+
+    def exists(self, name: str) -> bool:
+        """Whether a record, such as `product:A-1`, is stored or was created earlier in this page."""
+        entity, _, key = name.partition(":")
+        if (records := self.entities.get(entity)) is not None:
+            if key in records.settled and records.settled[key].updates:
+                return True
+            record = records.expanded.get(key)
+            if record is not None and (record.unwritten or any(record.links[each].exists for each in record.dirty)):
+                return True
+        return len(name.encode()) <= 255 and "\0" not in name and name in self.state.bucket
+
+    def get(self, key: str) -> Any:
+        """A row other than a record's, as this unit has left it."""
+        if key in self.late:
+            return self.late[key]
+        if key in self.early:
+            return self.early[key]
+        return self.state.rows.get(key)
+
+
+def merged_links(links: Mapping[str, LinkInfo]) -> dict[str, LinkInfo]:
+    return {prefix: link for prefix, link in links.items() if link.merged}

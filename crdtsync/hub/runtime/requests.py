@@ -1,0 +1,68 @@
+"""Carries out the requests to the node that merges: to resolve a conflict, and to erase a record."""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import Any
+
+from crdtsync.hub import state
+from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.merge.publishing import publish
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.tracing.context import TraceMark
+
+log = logging.getLogger("crdtsync.hub")
+
+
+def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
+    """`request` is an entry of the queue `merge`.  Hold the pipeline's lock."""
+    if "resolve" in request:
+        resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"])
+    elif request["entity"] in pipeline.mergers:
+        erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))
+
+
+def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> None:
+    """Decide an open conflict.  A value that does not fit leaves it open, with the reason."""
+    with pipeline.work() as work:
+        row = work.get(state.OPEN_CONFLICTS + id)
+        if row is None or row["entity"] not in pipeline.mergers:
+            log.warning("Conflict %s is no longer open, so the resolution by %s is not applied", id, by)
+            return
+        merger, record, name = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"]), row["field"]
+        try:
+            value = merger.fields.stored_form(record.key, name, value)
+            if value is None and name in merger.fields.ledgers:
+                raise Invalid("A count needs a whole number.")
+        except (Invalid, ValueError) as error:
+            work.late[state.OPEN_CONFLICTS + id] = row | {"reason": f"The resolution by {by} was refused: {error}"}
+        else:
+            record.cause.correlation = f"conflict-{id}"
+            merger.resolve(work, record, name, value, by, reason)
+
+
+def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
+    """Forget a record: in the store, the sync state and the logs.  Flows then delete it in every target."""
+    rows = pipeline.state.rows
+    for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
+        rows.delete_all([prefix + id for id, row in rows.items(prefix) if (row["entity"], row["key"]) == (entity, key)])
+    pipeline.event_log.erase(f"{entity}:{key}")
+    pipeline.change_log.erase(entity, key)
+    with pipeline.work() as work:
+        record, now = work.record(entity, key), time.time()
+        winners = {EXISTS: Winner("forget", now)}
+        record.merged = Merged(record.merged.version, erased=True, deleted_at=now, winners=winners)
+        record.delete = True
+        work.entity(entity).changes += publish(record, None)
+        record.merged.traces = [TraceMark(record.merged.version, trace)] if trace else []
+        record.rows |= {prefix + key: None for prefix in pipeline.links[entity]}
+        for route in pipeline.routes.values():
+            if route.flow.entity == entity and route.flow.inbound and not route.flow.movements:
+                link = work.link(record, route.links)
+                link.known, link.pending = {EXISTS: True}, {}  # a system that has not reported the person may have them
+                record.links[route.links] = link.erased()
+                record.dirty[route.links] = route.rules
+    log.info("Erased a record of %s", entity)

@@ -1,0 +1,299 @@
+"""Settled records give the same results as expanded ones.
+
+Each random schedule runs twice, once with state of format 1, which has no settled records.  After every step, the two
+runs must agree on the records, their sync state, the conflicts, the change log and the writes.
+"""
+
+import random
+from collections import Counter
+from decimal import Decimal
+
+import pytest
+from msgspec.structs import replace
+
+import crdtsync
+from crdtsync.hub import parse, state
+from crdtsync.hub.commit.followers import Follower
+from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.edits.settled import SettledReader
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.merge import publishing
+from crdtsync.hub.outbound import two_way
+from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.outbound.two_way_settled import SettledTwoWay
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline, Standing
+from crdtsync.hub.records.settling import essentials
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.runtime.merging import service_writes
+from tests.hub.helpers import flow, system
+from tests.hub.schedules import Clock
+
+KEYS = "JK"
+VALUES = [None, 1, 2, 3, Decimal("4.50"), "five", {"n": 6}]
+BOTH = ("both", "")
+FILES = {  # the entity's keys, and each system's flow
+    "one source": ("", {"a": ("in", "")}),
+    "two-way": ("", {"a": BOTH, "b": BOTH}),
+    "three systems": ("", {"a": BOTH, "b": BOTH, "c": ("in", "")}),
+    "rank": ("fields = { x = { merge = 'rank', order = ['b', 'a'] }, y = 'lww', z = 'lww' }", {"a": BOTH, "b": BOTH}),
+    "manual": ("fields = { x = 'lww', y = 'manual', z = 'lww' }", {"a": BOTH, "b": BOTH}),
+    "parts": (
+        "fields = { x = 'lww', y = 'lww', z = 'lww' }",
+        {"a": ("both", "write_only = ['z']"), "b": ("both", "read_only = ['y']\ndeletes = false")},
+    ),
+    "rules": ("rules = { small = 'x != `3`' }", {"a": BOTH, "b": BOTH}),
+}
+SEEDS = 10
+# Each schedule has some of these, so that others stay on the settled form for long.
+HAZARDS = ("deletes", "partial", "late", "api", "triggers", "normalises", "failures", "slow clock", "backfill", "moves")
+
+
+class Database:
+    """A system with an exact log."""
+
+    def __init__(self, clock, offset):
+        self.clock, self.offset, self.rows, self.log, self.version = clock, offset, {}, [], 0
+
+    def change(self, key, values, own=False):
+        self.version += 1
+        if values is None:
+            self.rows.pop(key, None)
+        else:
+            self.rows[key] = self.rows.get(key, dict.fromkeys("xyz")) | values
+        self.log.append(self.read(key, own))
+        return self.read(key, own)
+
+    def read(self, key, own=False):
+        data, time = {"id": key, **self.rows.get(key, {})}, self.clock.tick() + self.offset
+        return Event("", data, key not in self.rows, time=time, version=self.version, own=own, correlation=f"c{time}")
+
+
+def comparable(link):
+    """The settled form does not keep the value of a write that has arrived unchanged."""
+    link = essentials(link)
+    for name, write in link.written.items():
+        if name and (write.value, write.time) == (write.stored, write.seen):
+            link.written[name] = write.seen
+    return link
+
+
+class Run:
+    def __init__(self, node, clock, seed, name, format):
+        self.node, self.clock, self.random, self.format = node, clock, random.Random(seed), format
+        self.hazards = {hazard for hazard in HAZARDS if self.random.random() < 0.2}
+        entity, flows = FILES[name]
+        text = f"[entities.item]\n{entity}\n" + "".join(system(each) + flow(each, *flows[each]) for each in flows)
+        self.pipeline = Pipeline(node, parse(text))
+        self.pipeline.take_standing(Standing(format))
+        self.intakes = {each: Intake(self.pipeline, each) for each in flows}
+        routes = self.pipeline.routes.values()
+        self.writers = {route.flow.system: TwoWay(self.pipeline, route) for route in routes if route.two_way}
+        self.databases = {each: Database(clock, -3 * ("slow clock" in self.hazards and each == "b")) for each in flows}
+        self.writing, self.writes = {}, []
+
+    def steps(self):
+        if "backfill" in self.hazards:
+            self.backfill()
+        for number in range(120):
+            name, roll = self.random.choice(list(self.databases)), self.random.random()
+            if number == 80 and "moves" in self.hazards:  # a second hub has joined
+                self.pipeline.take_standing(Standing(self.format, alone=False))
+            if roll < 0.15:
+                self.edit(self.databases[name], self.random.choice(KEYS))
+            elif roll < 0.18 and "api" in self.hazards:
+                self.edit_through_the_api(self.random.choice(KEYS))
+            elif roll < 0.55:
+                self.read(name)
+            elif name in self.writers and next(self.writing.setdefault(name, self.write(name)), "end") == "end":
+                del self.writing[name]
+            yield self.observed()
+
+    def backfill(self):
+        for name, database in self.databases.items():
+            for key in KEYS:
+                database.change(key, {"x": 1, "y": self.random.choice([1, 1, 2, None])})
+            events, database.log = database.log, []
+            self.intakes[name].apply(events, Origin("scan", self.clock.tick(), baseline=True))
+
+    def edit(self, database, key):
+        if key in database.rows and "deletes" in self.hazards and self.random.random() < 0.15:
+            database.change(key, None)
+        elif key in database.rows or database is self.databases["a"] or self.random.random() < 0.1:
+            names = self.random.sample("xyz", self.random.choice([1, 1, 2]))
+            database.change(key, {name: self.random.choice(VALUES) for name in names})
+            if "partial" in self.hazards and self.random.random() < 0.2:
+                del database.log[-1].data[self.random.choice("xyz")]
+
+    def edit_through_the_api(self, key):
+        self.node.map(f"item:{key}")[self.random.choice("xy")] = self.random.choice(VALUES[1:6])
+        with self.pipeline.work() as work:
+            work.record("item", key).cause.stored_at = self.clock.tick()
+            work.record("item", key).touch(())
+
+    def read(self, name):
+        log = self.databases[name].log
+        if "late" in self.hazards and self.random.random() < 0.1:
+            self.random.shuffle(log)
+        # A settled record merges at each event and an expanded one at each page, so a page has a record only once.
+        events = [
+            log.pop(0) for _ in range(min(len(log), 1 + (len(log) > 1 and log[0].data["id"] != log[1].data["id"])))
+        ]
+        self.intakes[name].apply(events, Origin("stream", self.clock.tick()))
+
+    def write(self, name):
+        """Yields wherever other threads can run."""
+        writer, database = self.writers[name], self.databases[name]
+        items = sorted(writer.plan(list(KEYS)).items, key=lambda item: item.write.key)
+        self.writes += [(name, w.key, w.data, w.changed, w.known, w.deleted) for w in (item.write for item in items)]
+        if not items:
+            return
+        yield
+        results = [self.apply(database, item.write) for item in items]
+        yield
+        if "failures" in self.hazards and self.random.random() < 0.2:
+            writer.unanswered(items)
+        else:
+            writer.confirm(items, results, Counter())
+
+    def apply(self, database, write):
+        if "failures" in self.hazards and self.random.random() < 0.15:
+            return Result(self.random.choice(["retry", "rejected"]), "no")
+        values = None if write.deleted else dict(write.changed if write.key in database.rows else write.data)
+        if values and "triggers" in self.hazards and self.random.random() < 0.3:
+            values.setdefault("z", self.random.choice(VALUES))
+        if values and "normalises" in self.hazards:
+            values = {name: "FIVE" if value == "five" else value for name, value in values.items()}
+        return Result(event=database.change(write.key, values, own=True))
+
+    def observed(self):
+        work, found = Work(self.pipeline.state, self.pipeline.layouts), {}
+        for record in work.records("item", list(KEYS)):
+            merged = replace(record.merged, version=0, correlation="", last_settled=None)
+            links = [comparable(work.link(record, prefix)) for prefix in self.pipeline.links["item"]]
+            found[record.key] = (self.node.get(record.name), merged, links)
+        changes = sorted(self.pipeline.change_log.changes("item"), key=lambda change: change.key)
+        found["changes"] = [(one.key, one.kind, one.system, one.old, one.new) for one in changes]
+        for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS):
+            found[prefix] = sorted(
+                repr((row["field"], row["sides"])) for _, row in self.pipeline.state.rows.items(prefix)
+            )
+        return found | {"writes": list(self.writes)}
+
+
+@pytest.fixture
+def play(monkeypatch):
+    def play(seed, name, format):
+        clock = Clock()
+        for module in (two_way, publishing):
+            monkeypatch.setattr(module, "time", clock)
+        with crdtsync.open(None) as node:
+            for observed in Run(node, clock, seed, name, format).steps():
+                for key in KEYS:  # the id of an open conflict is random
+                    for mark in observed[key][1].conflicts.values():
+                        mark.id = ""
+                yield observed
+
+    return play
+
+
+@pytest.fixture
+def shortcuts(monkeypatch):
+    """Counts the events and results that were taken without expanding their records."""
+    counts = Counter()
+
+    def count(kind, name):
+        original = getattr(kind, name)
+
+        def counted(*arguments):
+            outcome = original(*arguments)
+            counts[name, outcome] += 1
+            return outcome
+
+        monkeypatch.setattr(kind, name, counted)
+
+    count(SettledReader, "take")
+    count(SettledTwoWay, "confirm")
+    return counts
+
+
+@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize("first", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(SEEDS, 300, SEEDS))])
+def test_both_forms_agree(play, shortcuts, name, first):
+    for seed in range(first, first + SEEDS):
+        expected = list(play(seed, name, 1))
+        for step, (found, wanted) in enumerate(zip(play(seed, name, 2), expected, strict=True)):
+            assert found == wanted, f"seed {seed}, step {step}"
+    assert shortcuts["take", "applied"]
+    assert name == "one source" or (shortcuts["take", "unchanged"] and shortcuts["confirm", True])
+
+
+TWO_WAY = "[entities.item]" + system("a") + system("b") + flow("a", "both") + flow("b", "both")
+
+
+def apply(pipeline, name, version, keys, own=False):
+    events = [Event("", {"id": key, "x": version}, time=1000 + version, version=version, own=own) for key in keys]
+    Intake(pipeline, name).apply(events, Origin("stream", 2000))
+
+
+def deliver(pipeline, name, keys):
+    writer = TwoWay(pipeline, pipeline.routes[f"{name}.item"])
+    items = writer.plan(keys).items
+    writer.confirm(items, [Result() for _ in items], Counter())
+
+
+def test_a_two_way_record_is_one_row_unless_it_is_deleted():
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY))
+        for version, (source, target) in enumerate(["ab", "ba", "ab"], 1):
+            apply(pipeline, source, version, "K")
+            deliver(pipeline, target, "K")
+            apply(pipeline, target, version, "K", own=True)
+            assert (node.get("item:K"), list(node.keys("~hub/e/"))) == ({"x": version}, ["~hub/e/item/m/K"])
+        Intake(pipeline, "a").apply([Event("", {"id": "K"}, True, time=1010, version=9)], Origin("stream", 2000))
+        deliver(pipeline, "b", "K")
+        assert len(list(node.keys("~hub/e/"))) == 3
+
+
+def test_a_record_that_changes_and_then_expands_within_a_page_keeps_all_its_values():
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY))
+        snapshots = [{"x": 1, "y": 1}, {"x": 2, "y": 1}, {"y": 3}]
+        events = [Event("", {"id": "K", **data}, time=1000 + n, version=n) for n, data in enumerate(snapshots)]
+        Intake(pipeline, "a").apply(events, Origin("stream", 2000))
+        merged = Work(pipeline.state).record("item", "K").merged
+        assert node.get("item:K") == merged.values == {"x": 2, "y": 3}
+        assert not merged.store_edits
+        assert [change.new for change in pipeline.change_log.changes("item")] == [{"x": 1, "y": 1}, {"x": 2}, {"y": 3}]
+
+
+def test_only_writes_of_services_are_read_back_from_settled_records():
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY))
+        consumer = node.consumer("c", "item:", records=True, snapshot=False)
+        pipeline.committer.followers["c"] = Follower(consumer, "item")
+        apply(pipeline, "a", 1, "JKL")
+        node.map("item:K")["y"] = "api"
+        apply(pipeline, "a", 2, "JL")
+        batch = consumer.next(0)
+        assert [change.key for change in batch] == ["item:K"]
+        assert list(service_writes(pipeline.state, "item", batch)) == ["K"]
+        apply(pipeline, "a", 3, "JK")  # K needs a full merge now, so this batch is checked
+        assert {change.key for change in consumer.next(0)} == {"item:J", "item:K"}
+
+
+def test_a_two_way_flow_reads_back_only_what_it_may_have_to_write():
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY))
+        consumers = {name: node.consumer(name, "~hub/e/item/", values=False, snapshot=False) for name in "ab"}
+        pipeline.committer.followers |= {name: Follower(each, "item", name) for name, each in consumers.items()}
+
+        def reported():
+            return [len(consumer.next(0) or ()) for consumer in consumers.values()]
+
+        for version in (1, 2):
+            apply(pipeline, "a", version, "JK")
+            assert reported() == [0, 2]
+            deliver(pipeline, "b", "JK")
+            apply(pipeline, "b", version, "JK", own=True)
+            assert reported() == [0, 0]
