@@ -28,37 +28,99 @@ cdef int note_operation(Writer writer, str name, verb, PlaceState place, argumen
 
     `size`, if given, is what the operation counts towards the batch's limit.
     """
-    cdef BatchState batch = innermost_batch(writer)
+    cdef BatchState batch = open_batch(writer, name)
     cdef int fast_path = writer.fast_path_of(verb)
     cdef Py_ssize_t length = PyBytes_GET_SIZE(argument) if type(argument) is bytes else 0
-    cdef tuple operation
-    if batch is None or fast_path == SLOW_PATH or not batch.open or batch.writer is not writer.batch_owner:
-        return False
-    if batch.bucket is not name and batch.bucket is not None and batch.bucket != name:
-        return False
-    if batch.thread != PyThread_get_thread_ident() or batch.scope() is None or batch.task is not task_of(batch):
+    if batch is None or fast_path == SLOW_PATH:
         return False
     if fast_path == BY_ELEMENT and PyBytes_GET_SIZE(place.prefix) + length > ELEMENT_KEY_MAX:
         return False
     size = batch.bytes + (OPERATION_BYTES + length if size < 0 else size)
     if size > batch.bytes_max:
         return False
-    operation = (verb, place, argument)
-    PyObject_GC_UnTrack(<void*>operation)  # a batch has thousands, and none is part of a cycle
-    batch.operations.append(operation)
+    batch.operations.append(operation_of(verb, place, argument))
     batch.bytes, batch.bucket, batch.noted_by = size, name, writer
     return True
 
 
-cdef inline BatchState innermost_batch(Writer writer):
-    """Return the context's current batch, which may belong to another node or thread; or None."""
-    cdef PyObject* found = NULL
-    PyContextVar_Get(writer.batches, NULL, &found)
-    if found == NULL:
+def batch_registers(backend, verb, keys, values):
+    cdef Handles handles = handles_of(backend)
+    cdef BatchState batch = batch_of(handles)
+    cdef list operations = []
+    cdef Py_ssize_t size = 0, at
+    cdef PlaceState place
+    cdef bytes payload
+    if batch is None or type(keys) is not list or type(values) is not list or len(keys) != len(values):
+        return False
+    for at in range(len(keys)):
+        place = handles.recent.make((<list>keys)[at], b"l")
+        payload = packed_value((<list>values)[at], handles.writer.value_max)
+        if place is None or payload is None:
+            return False
+        size += OPERATION_BYTES + PyBytes_GET_SIZE(payload)
+        if size > batch.bytes_max:
+            return False
+        operations.append(operation_of(verb, place, payload))
+    return note_operations(batch, handles, operations, size)
+
+
+def batch_records(backend, records):
+    cdef Handles handles = handles_of(backend)
+    cdef BatchState batch = batch_of(handles)
+    cdef list operations = []
+    cdef Py_ssize_t size = 0, weight = 0
+    cdef PlaceState place
+    cdef bytes fields
+    if batch is None or type(records) is not dict:
+        return False
+    for key, record in (<dict>records).items():
+        place = handles.recent.make(key, b"m")
+        fields = None if place is None else packed_fields(backend, place, record, &weight)
+        size += weight
+        if fields is None or size > batch.bytes_max:
+            return False
+        operations.append(operation_of(RECORD_VERB, place, fields))
+    return note_operations(batch, handles, operations, size)
+
+
+cdef bint note_operations(BatchState batch, Handles handles, list operations, Py_ssize_t size) except -1:
+    """Add operations that count `size` bytes to a batch. False: there are none, or they do not fit."""
+    if not operations or batch.bytes + size > batch.bytes_max:
+        return False
+    batch.operations.extend(operations)
+    batch.bytes, batch.bucket, batch.noted_by = batch.bytes + size, handles.bucket, handles.writer
+    return True
+
+
+cdef inline tuple operation_of(verb, PlaceState place, argument):
+    cdef tuple operation = (verb, place, argument)
+    PyObject_GC_UnTrack(<void*>operation)  # a batch has thousands, and none is part of a cycle
+    return operation
+
+
+cdef inline BatchState batch_of(Handles handles):
+    return None if handles is None or handles.writer is None else open_batch(handles.writer, handles.bucket)
+
+
+cdef BatchState open_batch(Writer writer, str name):
+    """Return the innermost batch if a write to the bucket `name` belongs to it. None: only Batch.of can tell."""
+    cdef PyObject* current = NULL
+    cdef BatchState batch
+    PyContextVar_Get(writer.batches, NULL, &current)
+    if current == NULL:
         return None
-    batch = <object>found
-    Py_DECREF(batch)
-    return <BatchState>batch if isinstance(batch, BatchState) else None
+    found = <object>current
+    Py_DECREF(found)
+    if not isinstance(found, BatchState):
+        return None
+    batch = <BatchState>found
+    if not batch.open or batch.writer is not writer.batch_owner:
+        return None
+    if batch.bucket is not name and batch.bucket is not None and batch.bucket != name:
+        return None
+    if batch.thread != PyThread_get_thread_ident() or batch.scope() is None or batch.task is not task_of(batch):
+        return None
+    return batch
 
 
 cdef object task_of(BatchState batch):

@@ -85,18 +85,27 @@ cdef class Draft:
         return first
 
     cdef int hint_registers(self, list operations, Py_ssize_t first) except -1:
-        """Prefetch the memtable's entries for the top-level registers among the next operations."""
+        """Prefetch the entries of the top-level registers among the next operations."""
         cdef Py_hash_t hashes[DICT_PROBES]
         cdef unsigned char which[DICT_PROBES]
         cdef const dict_entry* entries[DICT_PROBES]
-        cdef Py_ssize_t at, count = 0
+        cdef Py_ssize_t at, count = 0, missing = 0
+        cdef dict below
         cdef PlaceState place
         for at in range(first, min(first + DICT_PROBES, len(operations))):
             place = (<tuple?>operations[at])[1]
             if place is not None and not place.levels and text_of(place.code)[0] == c"l":
                 hashes[count], which[count] = hash(place.prefix), <unsigned char>count
                 count += 1
-        dict_probe(<PyObject*>self.bucket.active.rows, hashes, which, count, entries)
+        if not dict_probe(<PyObject*>self.bucket.active.rows, hashes, which, count, entries):
+            return 0
+        for at in range(count):
+            if entries[at] == NULL:
+                which[missing] = <unsigned char>at
+                missing += 1
+        below = self.bucket.cache.generations[0] if self.bucket.frozen is None else self.bucket.frozen.rows
+        if below is not None:
+            dict_probe(<PyObject*>below, hashes, which, missing, entries)
         return 0
 
     cdef int assign_fields(self, PlaceState place, bytes fields) except -1:
@@ -154,7 +163,8 @@ cdef class Draft:
             return <object>found
         if (self.bucket.frozen is None and not self.bucket.table_dirty) or self.bucket.objects.is_new(self.bucket, rowkey):
             return None
-        return (<object>self.bucket).below(rowkey)
+        found = below_in_memory(self.bucket, rowkey)
+        return (<object>self.bucket).below(rowkey) if found == NULL else <object>found
 
     cdef int put(self, bytes rowkey, bytes before, bytes image) except -1:
         PyDict_SetDefault(self.before, rowkey, before)
@@ -212,6 +222,18 @@ cdef class Draft:
         if self.packed is not None:
             self.packed = with_row(self.packed, rowkey, self.rows[rowkey])
         return 0
+
+
+cdef PyObject* below_in_memory(BucketState bucket, bytes rowkey) except? NULL:
+    """Return a row's entry in the frozen memtable or the row cache, borrowed; or NULL."""
+    cdef PyObject* found = NULL
+    if bucket.frozen is not None:
+        found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows, rowkey)
+    if found != NULL or not bucket.table_dirty:
+        return found
+    young, old = bucket.cache.generations
+    found = PyDict_GetItemWithError(<dict?>young, rowkey)
+    return PyDict_GetItemWithError(<dict?>old, rowkey) if found == NULL else found
 
 
 cdef int fits_field(bytes packed, bytes prefix, Rows* found) except -1:

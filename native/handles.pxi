@@ -32,7 +32,6 @@ cdef class Places:
     cpdef PlaceState of(self, name, bytes code):
         cdef Py_ssize_t slot
         cdef PlaceState place
-        cdef bytes prefix
         if code is None:
             raise TypeError("code must be bytes")
         if type(name) is not str:
@@ -43,7 +42,15 @@ cdef class Places:
             place = <PlaceState>found
             if (place.name is name or (hash(place.name) == hash(name) and place.name == name)) and place.code == code:
                 return place
-        prefix = name_prefix(name, code, self.most)
+        place = self.make(name, code)
+        if place is not None:
+            self.slots[slot] = place
+        return place
+
+    cdef inline PlaceState make(self, name, bytes code):
+        """Return a new place without caching it, or None for an invalid name."""
+        cdef bytes prefix = name_prefix(name, code, self.most)
+        cdef PlaceState place
         if prefix is None:
             return None
         place = <PlaceState>allocate(self.kind, EMPTY)
@@ -55,7 +62,6 @@ cdef class Places:
         place._actor = -1
         place._cell = b""
         PyObject_GC_UnTrack(<void*>place)  # as in `place_inside`
-        self.slots[slot] = place
         return place
 
 

@@ -93,14 +93,11 @@ cdef class FastRecords:
     cdef int add_field(self, list found, backend, const Limits* limits, PlaceState place, field, value) except -1:
         cdef PlaceState register = place_inside(place, field, b"l", limits.depth, limits.key_bytes)
         cdef bytes payload = packed_value(value, limits.value_bytes)
-        cdef tuple operation
         if payload is None:
             payload = self.encode(backend, value)
         if register is None or payload is None:
             return False
-        operation = (self.assign, register, payload)
-        PyObject_GC_UnTrack(<void*>operation)  # the verb outlives it, and the rest is not tracked either
-        found.append(operation)
+        found.append(operation_of(self.assign, register, payload))
         return True
 
 

@@ -17,6 +17,7 @@ from crdtsync.errors import CrdtsyncError, InvalidValue
 from crdtsync.handles.key_calls import KeyCalls
 from crdtsync.handles.lazy_numpy import load_columns
 from crdtsync.handles.results import Item
+from crdtsync.kernels import batch_registers
 from crdtsync.rows import values
 from crdtsync.rows.amounts import STEP_MAX
 from crdtsync.rows.keys import Place, top
@@ -103,6 +104,8 @@ class BulkCalls(KeyCalls):
         `type` is "lwwregister" or "mvregister". Raises the same errors as `add_many`.
         """
         verb, code = self._verb(SETS, type)
+        if verb is lwwregister.SET and batch_registers(self._bulk, verb, keys, values):
+            return
         encoding = self._encoding(_encode)
         self._write(verb, code, keys, lambda columns, texts: columns.packed_of(values, "values", texts, *encoding))
 

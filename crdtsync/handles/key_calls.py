@@ -12,7 +12,7 @@ from crdtsync.errors import CrdtsyncError, InvalidKey, InvalidValue
 from crdtsync.handles.base import Backend, R, expiry_operations
 from crdtsync.handles.batches import Operation
 from crdtsync.handles.records import FAST, record_operations
-from crdtsync.kernels import fast_key
+from crdtsync.kernels import batch_records, fast_key
 from crdtsync.rows import keys as row_keys
 from crdtsync.rows import values
 from crdtsync.rows.keys import MAP, Place
@@ -56,6 +56,8 @@ class KeyCalls:
         nothing is changed then.
         """
         backend = self._bulk
+        if ttl is None and batch_records(backend, records):
+            return
         backend.write_all(self._checked(_updates, backend, records, ttl))
 
     def expire(self, key: str, seconds: Duration | None) -> bool | None:

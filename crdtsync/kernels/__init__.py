@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, SLOW_PATH
 from crdtsync.kernels.pure.operations import cell_carry
+from crdtsync.kernels.pure.records import BY_FIELDS
 from crdtsync.kernels.pure.requests import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE
 from crdtsync.kernels.pure.table import LENGTH, LOG_KEY, NUMBER, PLAIN, PLAIN_MAX, TableChanges, encode_log, encode_row
 from crdtsync.kernels.pure.wal_tail import RECORD, RUN, SEALED, SLOTS_SIZE, decode_slots
@@ -49,7 +50,14 @@ if not getattr(sys, "_is_gil_enabled", lambda: True)():  # free-threaded build; 
     raise ImportError("crdtsync needs Python's global interpreter lock, which is off. Set PYTHON_GIL=1.")
 
 if TYPE_CHECKING or IMPLEMENTATION == "pure":
-    from crdtsync.kernels.pure.batches import BatchState, fast_enter, fast_exit, write_batch
+    from crdtsync.kernels.pure.batches import (
+        BatchState,
+        batch_records,
+        batch_registers,
+        fast_enter,
+        fast_exit,
+        write_batch,
+    )
     from crdtsync.kernels.pure.blocks import BlockCursor, block_head, blocks_merge
     from crdtsync.kernels.pure.bulk import (
         BulkRows,
@@ -153,6 +161,8 @@ else:
         SyncQueue,
         WalTail,
         Writer,
+        batch_records,
+        batch_registers,
         block_head,
         blocks_merge,
         cell_add,
@@ -244,6 +254,7 @@ else:
 
 __all__ = [
     "BY_ELEMENT",
+    "BY_FIELDS",
     "BY_GROWTH",
     "BY_PRESENCE",
     "BY_STEP",
@@ -292,6 +303,8 @@ __all__ = [
     "TableChanges",
     "WalTail",
     "Writer",
+    "batch_records",
+    "batch_registers",
     "block_head",
     "blocks_merge",
     "cell_add",

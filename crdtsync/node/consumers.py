@@ -108,7 +108,8 @@ class FeedReader:
         def note(bucket: str, changed: list[bytes], local: bool) -> None:
             if bucket == self.options.bucket or not changed:
                 self._quiet = False
-                wake()
+                if not (local and changed and self._ignores_last_write()):
+                    wake()
 
         try:
             with self._store.lock:
@@ -119,6 +120,16 @@ class FeedReader:
             with self._store.lock:
                 self._listening = self._quiet = False
             self._notifier.unsubscribe(self._prefix, note)
+
+    def _ignores_last_write(self) -> bool:
+        """Return whether the bucket's latest local event is ignored. The caller holds the store lock."""
+        if not self.ignored:
+            return False
+        core, bucket = self._store.core, self._store.buckets.get(self.options.bucket)
+        own, (actor, _, last) = core.own_actor, self.ignored[-1]
+        if own is None or bucket is None:
+            return False
+        return core.actors.ids[own] == actor and bucket.clock.get(own) == last
 
     def read(self) -> ChangeBatch | None:
         """Return the next batch, or None if there is nothing new. An exception leaves the position unchanged.

@@ -11,6 +11,7 @@ from crdtsync.datatypes.field_guard import FieldGuard
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.batches import Operation
 from crdtsync.handles.records import FAST
+from crdtsync.kernels import BY_FIELDS
 from crdtsync.replication.peers import MEMBER
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Txn, Verb
@@ -49,21 +50,24 @@ class OperationRunner:
         timed = {place.name for _, place, _ in operations if place.name in expiring} if expiring else set()
         try:
             self.check_state()
-            number = 0 if timed else txn.run_fast(operations, 0)
-            if number == len(operations):
-                return None
-            operations = FAST.expanded(operations[number:])
-            number, count = 0, len(operations)
-            while (number := number if timed else txn.run_fast(operations, number)) < count:
-                verb, place, argument = operations[number]
-                result = self._run(bounded_txn if verb.bulk else txn, verb, place, argument, place.name in timed)
-                if verb is expiry.EXPIRE:
-                    timed.add(place.name)
-                number += 1
-                if number == count:
-                    return result
+            return self._run_each(txn, bounded_txn, operations, timed)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
+
+    def _run_each(self, txn: StoreTxn, bounded_txn: Txn, operations: list[Operation], timed: set[str]) -> Any:
+        """Run what the compiled loop can, and each other operation in Python."""
+        number, count = 0, len(operations)
+        while (number := number if timed else txn.run_fast(operations, number)) < count:
+            verb, place, argument = operations[number]
+            if verb.fast_path == BY_FIELDS:
+                result = self._run_each(txn, bounded_txn, FAST.expanded([operations[number]]), timed)
+            else:
+                result = self._run(bounded_txn if verb.bulk else txn, verb, place, argument, place.name in timed)
+            if verb is expiry.EXPIRE:
+                timed.add(place.name)
+            number += 1
+            if number == count:
+                return result
         return None
 
     def _run(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:

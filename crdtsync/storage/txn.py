@@ -119,7 +119,9 @@ class Txn:
         """Return the written keys, their new encodings and their old ones (which may be None for memtable rows)."""
         if self.bulk is not None:
             return self.bulk.keys, self.bulk.images, self.bulk.before
-        return list(self.rows), list(self.rows.values()), list(map(self.before.get, self.rows))
+        keys, before = list(self.rows), self.before
+        aligned = len(before) == len(keys) and list(before) == keys  # no other row was read, which is usual
+        return keys, list(self.rows.values()), list(before.values() if aligned else map(before.get, keys))
 
     def stamping(self) -> tuple[int, int]:
         """Return the inputs of `stamp`: the timestamp of the local time, and the stamp floor."""

@@ -50,6 +50,16 @@ def test_a_waiting_consumer_never_gets_there_first(open_node):
     assert found == [*(f"other{number}" for number in range(30)), "last"]
 
 
+def test_only_other_writes_wake_the_consumer(node):
+    consumer, woken = node.consumer("c", snapshot=False), []
+    with consumer.reader.listening(lambda: woken.append(True)):
+        with node.batch(ignored_by=[consumer]):
+            node.flag("own").enable()
+        assert not woken
+        node.flag("other").enable()
+        assert woken == [True]
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_other_writes_are_reported_from_every_part_of_the_event_log(open_node, seed):
     node, rng = open_node(checkpoint_interval=3600.0), random.Random(seed)

@@ -38,6 +38,19 @@ def write_batch(writer: Any, name: str, operations: list[Any]) -> tuple[int, int
     return None
 
 
+def batch_registers(backend: Any, verb: Any, keys: Any, values: Any) -> bool:
+    """Add an operation that sets an lwwregister for each key to a node's open batch, as the handles would.
+
+    Takes two lists, of keys and of scalars. Returns False if nothing has changed and the slow path is needed.
+    """
+    return False
+
+
+def batch_records(backend: Any, records: Any) -> bool:
+    """Like `batch_registers`, for a dict of flat records (see records.py) by key."""
+    return False
+
+
 def fast_enter(kind: type[BatchState], current: ContextVar[Any]) -> Callable[[F], F]:
     """Decorate `BatchScope.__enter__`. Outside any other batch, it creates a `kind` and makes it the `current` one."""
     return lambda method: method

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 F = TypeVar("F", bound=Callable[..., Any])
+BY_FIELDS = 101  # the `fast_path` of a record operation
 
 
 class FastRecords:

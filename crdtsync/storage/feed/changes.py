@@ -111,7 +111,7 @@ class LogScan(Scan):
         self._seqs: list[int] = []  # of `found`
         self._window_end = 0
         self._bucket: Bucket | None = None  # for which `_memory` holds the entries of the current actor
-        self._memory: list[Entries] = []
+        self._memory: list[Entries] | None = None  # None until a long range needs a copy of them
         self._use_table = True
         self.scanned = 0  # log entries read, apart from steps that met only system rows
         self._ignored = ignored
@@ -191,11 +191,12 @@ class LogScan(Scan):
         """Return the next entries from each part of the event log."""
         layers = [layer for layer in (bucket.frozen, bucket.active) if layer is not None]
         if bucket is not self._bucket:
-            if until - after <= WINDOW and bucket.table_clock.get(actor, 0) <= after:  # a reader that keeps up
-                return [_in_order(layer.between(actor, after, until)) for layer in layers]
+            self._bucket, self._memory, self._use_table = bucket, None, True
+        in_table = self._table_entries(bucket, actor, after, until)  # first, because it may set `_memory`
+        if self._memory is None:
+            if until - after <= WINDOW:  # the reader keeps up, or an ignored batch follows
+                return [in_table, *(_in_order(layer.between(actor, after, until)) for layer in layers)]
             self._memory = [_layer_entries(layer, actor, after) for layer in layers]
-            self._bucket, self._use_table = bucket, True
-        in_table = self._table_entries(bucket, actor, after, until)  # first, because it may replace `_memory`
         return [in_table, *(_slice(entries, after, until) for entries in self._memory)]
 
     def _next_ignored(self, actor: int) -> tuple[int, int] | None:
@@ -217,7 +218,7 @@ class LogScan(Scan):
         if seq:
             self._position[actor] = seq
         if seq == self._end[actor]:
-            self._bucket, self._memory = None, []
+            self._bucket, self._memory = None, None
             self._actors.pop()
             if not self._actors:
                 self._seen.clear()
@@ -234,7 +235,7 @@ class LogScan(Scan):
     def _table_entries(self, bucket: Bucket, actor: int, after: int, until: int) -> Entries:
         seqs: list[int] = []
         rowkeys: list[bytes] = []
-        if not self._use_table or not bucket.table_dirty:
+        if not self._use_table or not bucket.table_dirty or bucket.table_clock.get(actor, 0) <= after:
             return seqs, rowkeys
         snapshot = self._store.core.reader()
         start, stop = LOG_KEY.pack(bucket.number, actor, after + 1), LOG_KEY.pack(bucket.number, actor, until + 1)

@@ -1,0 +1,93 @@
+"""Inside a batch, `set_many` and `update_many` record what the same calls on handles record."""
+
+from __future__ import annotations
+
+import threading
+from contextvars import copy_context
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pytest
+
+import crdtsync
+from crdtsync.errors import BatchMisuse, BatchTooLarge, FieldTypeError, InvalidKey, InvalidValue
+from crdtsync.handles.batches import CURRENT
+from crdtsync.handles.records import FAST
+
+SCALARS = [None, True, -7, 1.5, "é", b"b" * 300, Decimal("1.50"), datetime(2025, 1, 2, tzinfo=UTC)]
+
+
+def recorded(write):
+    """Return the operations that a function adds to a batch, their size, and the contents afterwards."""
+    with crdtsync.open(None) as node:
+        with node.batch():
+            write(node)
+            batch = CURRENT.get()
+        operations = [(verb.name, place.prefix, argument) for verb, place, argument in FAST.expanded(batch.operations)]
+        return operations, batch.bytes, list(node.items())
+
+
+@pytest.mark.parametrize("values", [SCALARS, [*SCALARS, [1]], []])
+def test_bulk_calls_record_the_operations_of_handles(values):
+    keys = [f"é{number % 6}" for number in range(len(values))]
+    records = {f"m{number}": {"value": value, "number": number} for number, value in enumerate(values)}
+
+    def in_bulk(node):
+        node.set_many(keys, values)
+        node.update_many(records)
+
+    def one_by_one(node):
+        for key, value in zip(keys, values, strict=True):
+            node.lwwregister(key).set(value)
+        for key, record in records.items():
+            node.map(key).update(record)
+
+    assert recorded(in_bulk) == recorded(one_by_one)
+
+
+def test_a_refused_call_adds_nothing_to_the_batch(node):
+    large, other = b"x" * 1_000_000, node.bucket("other")
+    refused = [
+        (InvalidKey, lambda: node.set_many(["a", ""], [1, 2])),
+        (InvalidKey, lambda: node.update_many({"a": {"f": 1}, 5: {"f": 1}})),
+        (InvalidValue, lambda: node.set_many(["a", "b"], [1])),
+        (InvalidValue, lambda: node.set_many(["a", "b"], [1, float("nan")])),
+        (InvalidValue, lambda: node.update_many({"a": {"f": 1}, "b": 2})),
+        (BatchTooLarge, lambda: node.set_many(list("abcd"), [large] * 4)),
+        (BatchTooLarge, lambda: node.update_many({key: {"f": large} for key in "abcd"})),
+        (BatchMisuse, lambda: other.set_many(["a"], [1])),
+        (BatchMisuse, lambda: other.update_many({"a": {"f": 1}})),
+    ]
+    with node.batch():
+        node.set_many(["kept"], [large])
+        for error, call in refused:
+            with pytest.raises(error):
+                call()
+    assert (list(node.keys()), list(other.keys())) == (["kept"], [])
+
+
+def test_another_thread_writes_outside_the_batch(node):
+    with pytest.raises(KeyError), node.batch():
+        node.set_many(["discarded"], [1])
+        thread = threading.Thread(target=copy_context().run, args=(node.set_many, ["kept"], [1]))
+        thread.start()
+        thread.join()
+        raise KeyError
+    assert list(node.keys()) == ["kept"]
+
+
+def test_records_between_removals_keep_their_order_and_their_checks(node):
+    node.map("counted").pncounter("n").increment()
+    node.map("timed").update({"a": 0}, ttl=3600)
+    for name in ("plain", "timed"):
+        with node.batch():
+            node.update_many({name: {"a": 1, "b": 1}, "gone": {"a": 1}})
+            node.delete(name)
+            node.update_many({name: {"b": 2, "c": 2}})
+            node.delete("gone")
+            node.update_many({name: {"c": 3}})
+        assert (node.get(name), node.get("gone")) == ({"b": 2, "c": 3}, None)
+    with pytest.raises(FieldTypeError), node.batch():
+        node.delete("plain")
+        node.update_many({"counted": {"a": 1, "n": 2}})
+    assert node.get_many(["plain", "counted"]) == [{"b": 2, "c": 3}, {"n": 1}]
