@@ -97,7 +97,7 @@ cdef class Draft:
             if place is not None and not place.levels and text_of(place.code)[0] == c"l":
                 hashes[count], which[count] = hash(place.prefix), <unsigned char>count
                 count += 1
-        if not dict_probe(<PyObject*>self.bucket.active.rows, hashes, which, count, entries):
+        if count == 0 or not dict_probe(<PyObject*>self.bucket.active.rows, hashes, which, count, entries):
             return 0
         for at in range(count):
             if entries[at] == NULL:

@@ -68,7 +68,10 @@ def fast_item(method):
 def maps_read(Writer writer not None, str bucket not None, list keys not None):
     cdef list found = []
     cdef bytes packed
-    for key in keys:
+    cdef Py_ssize_t at
+    for at, key in enumerate(keys):
+        if at % DICT_PROBES == 0 and (rows := writer.named.get(bucket)) is not None:
+            (<BucketState?>rows).objects.hint_names(keys, at)  # changes nothing, so it needs no lock
         packed = read_key(writer, bucket, <str?>key)
         value = DECLINED if packed is None else map_value(writer, rows_under(packed, <const unsigned char*>b"m", 1), 1)
         found.append(None if value is DECLINED else value)

@@ -158,18 +158,21 @@ def layer_put(
     cdef bytes key = None, image, old
     cdef str name = None
     cdef bint same_name, noted = False
+    cdef bint uncached[DICT_PROBES]
     cdef bint cached = objects is not None and not objects.is_empty()
     if PyList_GET_SIZE(images) != count or PyList_GET_SIZE(before) != count:
         raise ValueError("lists differ in length")
     for number in range(count):
         if number % DICT_PROBES == 0:
             hint_rows(rows, keys, number, min(number + DICT_PROBES, count))
+            if cached:
+                objects.find_uncached(keys, number, min(number + DICT_PROBES, count), uncached)
         same_name = key is not None and has_name_of(keys[number], key)  # a record's rows are adjacent
         key = keys[number]
         image = images[number]
         old = before[number]
         if not same_name:
-            name, noted = name_of(key) if cached else None, False
+            name, noted = UNCACHED_NAME if not cached or uncached[number % DICT_PROBES] else name_of(key), False
         if pending is not None or cached:
             found = PyDict_GetItemWithError(rows, key)
             if found != NULL:
@@ -193,10 +196,6 @@ def layer_put(
         if cached:
             objects.installed(name, key, old, image)
     return replaced
-
-
-cdef inline bint has_name_of(bytes rowkey, bytes other) noexcept:
-    return rowkey is not None and strcmp(PyBytes_AS_STRING(rowkey), PyBytes_AS_STRING(other)) == 0
 
 
 cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) except -1:

@@ -12,6 +12,10 @@ cdef enum:
     UNREAD_WRITES_MAX = 32  # an entry is dropped after this many writes without a read
     ORDERED_KEY_MAX = 495  # PREFIX + STEM of storage.table.encoding: longer keys are not in row key order
 
+cdef str UNCACHED_NAME = ""  # stands for the name of a key that is known to have no entry; no key has this name
+# A dict that has a key other than a str stores the hashes. A lookup then reads no other key, and `dict_probe` works.
+cdef object NOT_A_NAME = object()
+
 
 cdef struct Rows:
     # A walk over packed rows.
@@ -149,6 +153,17 @@ cdef str name_of(bytes rowkey):
     return PyUnicode_DecodeUTF8(PyBytes_AS_STRING(rowkey), size - 1, "surrogateescape")
 
 
+cdef inline bint has_name_of(bytes rowkey, bytes other) noexcept:
+    return rowkey is not None and strcmp(PyBytes_AS_STRING(rowkey), PyBytes_AS_STRING(other)) == 0
+
+
+cdef inline bint has_ascii_name(bytes rowkey) noexcept:
+    cdef const unsigned char* at = text_of(rowkey)
+    while 0 < at[0] < 0x80:
+        at += 1
+    return at[0] == 0
+
+
 cdef Py_ssize_t type_offset(bytes rowkey) noexcept:
     """Return the offset of the innermost object's type byte, or the key's length if there is none."""
     cdef Py_ssize_t at = name_size(rowkey), size = PyBytes_GET_SIZE(rowkey)
@@ -265,6 +280,22 @@ cdef class ObjectCache:
         (<_Cached>found).writes = 0
         return <_Cached>found
 
+    cdef int hint_names(self, list names, Py_ssize_t first) except -1:
+        """Prefetch the entries of the next keys that will be read."""
+        cdef Py_hash_t hashes[DICT_PROBES]
+        cdef unsigned char which[DICT_PROBES]
+        cdef const dict_entry* entries[DICT_PROBES]
+        cdef Py_ssize_t at, count = min(<Py_ssize_t>DICT_PROBES, PyList_GET_SIZE(names) - first)
+        if count <= 0:
+            return 0
+        for at in range(count):
+            hashes[at], which[at] = hash(<str?>names[first + at]), <unsigned char>at
+        if dict_probe(<PyObject*>self.entries, hashes, which, count, entries):
+            for at in range(count):
+                if entries[at] != NULL and type(<object>entries[at].value) is _Cached:
+                    hint_object(<PyObject*>(<_Cached>entries[at].value).packed)
+        return 0
+
     cdef int keep_value(self, _Cached entry, value, Py_ssize_t size) except -1:
         """Cache `value`, the decoded value of the entry's register."""
         if entry.value_bytes or self.entries.get(entry.name) is not entry:  # a finalizer has read meanwhile
@@ -288,7 +319,7 @@ cdef class ObjectCache:
             return None
         self.loading = True
         try:
-            packed = self.load(bucket, head, reading, &large)
+            packed = self.load(bucket, head, &large)
             if large or (packed is not None and (reading or PyBytes_GET_SIZE(packed))):
                 self.add(bucket, name, packed)
         except self.table_error:  # the slow path hits the error again and reports it
@@ -297,7 +328,7 @@ cdef class ObjectCache:
             self.loading = False
         return packed
 
-    cdef bytes load(self, BucketState bucket, bytes head, bint reading, bint* large):
+    cdef bytes load(self, BucketState bucket, bytes head, bint* large):
         """Merge a key's rows from the memtables and the table. None: too large, a long row key, or corruption."""
         if self.is_new(bucket, head):
             return b""
@@ -317,7 +348,7 @@ cdef class ObjectCache:
         merge.taken = merge.count = 0
         merge.large = False
         try:
-            if bucket.table_dirty and not self.merge_table(bucket, head, reading, keys, &merge):
+            if bucket.table_dirty and not self.merge_table(bucket, head, keys, &merge):
                 large[0] = merge.large
                 return None
             merge_layers(bucket, keys, NULL, 0, &merge)
@@ -326,10 +357,10 @@ cdef class ObjectCache:
         finally:
             close_buffer(&merge.out)
 
-    cdef int merge_table(self, BucketState bucket, bytes head, bint reading, list keys, Merge* merge) except -1:
+    cdef int merge_table(self, BucketState bucket, bytes head, list keys, Merge* merge) except -1:
         """Merge the table's rows with the memtables' `keys`, up to the table's last row. False: cannot be cached."""
         cdef bytes start = PyBytes_FromStringAndSize(NULL, PREFIX + merge.skip), key, value
-        cdef Py_ssize_t size, length, skip = PREFIX + merge.skip
+        cdef Py_ssize_t skip = PREFIX + merge.skip
         big32(<unsigned char*>PyBytes_AS_STRING(start), <uint32_t>bucket.number)
         memcpy(PyBytes_AS_STRING(start) + PREFIX, text_of(head), merge.skip)
         snapshot = (<object>bucket)._snapshot()
@@ -338,24 +369,12 @@ cdef class ObjectCache:
             self.snapshot = snapshot
         if not self.cursor.set_range(start):
             return True
-        if not reading:  # cheaper than an iterator and a value
-            key = self.cursor.key()
-            if not starts_with(text_of(key), PyBytes_GET_SIZE(key), text_of(start), skip):
-                return True
+        if type(self.cursor) is BlockCursor:
+            return merge_blocks(bucket, <BlockCursor>self.cursor, start, keys, merge)
         for key, value in self.cursor.iternext():
-            size, length = PyBytes_GET_SIZE(key), PyBytes_GET_SIZE(value)
-            if not starts_with(text_of(key), size, text_of(start), skip):
+            if not starts_with(text_of(key), PyBytes_GET_SIZE(key), text_of(start), skip):
                 break
-            if size >= ORDERED_KEY_MAX:
-                merge.large = True
-                return False
-            if length < 6 or text_of(value)[4] != 0:
-                return False
-            if get32(text_of(value)) != crc32(crc32(0, text_of(key), size), text_of(value) + 4, length - 4):
-                return False
-            if not merge_layers(bucket, keys, text_of(key) + PREFIX, size - PREFIX, merge):
-                merge_row(merge, text_of(key) + skip, size - skip, text_of(value) + 5, length - 5)
-            if merge.large:
+            if not merge_stored(bucket, block_text(key), block_text(value), keys, merge):
                 return False
         return True
 
@@ -371,6 +390,8 @@ cdef class ObjectCache:
         self.evict(entry.weight())
         entry.position = PyList_GET_SIZE(self.ring)
         try:
+            if PyDict_GET_SIZE(self.entries) == 0:
+                self.entries[NOT_A_NAME] = None
             self.ring.append(entry)
             self.entries[name] = entry
         except MemoryError:
@@ -403,6 +424,27 @@ cdef class ObjectCache:
 
     cdef inline bint is_empty(self) noexcept:
         return self.size == 0 and PyDict_GET_SIZE(self.set_sizes) == 0
+
+    cdef int find_uncached(self, list rowkeys, Py_ssize_t first, Py_ssize_t last, bint* uncached) except -1:
+        """Set `uncached[i]` only if the key of row `first + i` has no entry. Takes up to DICT_PROBES rows.
+
+        It looks for the hash of each key's name, which for ASCII equals that of its bytes, and so needs no str.
+        """
+        cdef Py_hash_t hashes[DICT_PROBES]
+        cdef unsigned char which[DICT_PROBES]
+        cdef const dict_entry* entries[DICT_PROBES]
+        cdef Py_ssize_t at, count = 0
+        cdef bytes rowkey, previous = None
+        for at in range(last - first):
+            rowkey, uncached[at] = rowkeys[first + at], False
+            if rowkey is not None and (previous is None or not has_name_of(rowkey, previous)) and has_ascii_name(rowkey):
+                hashes[at], which[count] = bytes_hash(text_of(rowkey), name_size(rowkey) - 1), <unsigned char>at
+                count += 1
+            previous = rowkey
+        if count and dict_probe(<PyObject*>self.entries, hashes, which, count, entries):
+            for at in range(count):
+                uncached[which[at]] = entries[at] == NULL
+        return 0
 
     cdef void installed(self, str name, bytes rowkey, bytes before, bytes image) noexcept:
         """Update the cache for a row that changed in the active memtable. `name` is its key name, or None if unknown.
@@ -453,6 +495,46 @@ cdef struct Merge:
     Py_ssize_t taken  # row keys of the memtables that have been merged
     Py_ssize_t count  # rows in `out`
     bint large
+
+
+cdef int merge_blocks(BucketState bucket, BlockCursor cursor, bytes start, list keys, Merge* merge) except -1:
+    """The loop of `merge_table` for a cursor whose entries can be read in place."""
+    cdef unsigned char[BLOCK_KEY_MAX] data
+    cdef BlockText key, prefix, suffix
+    key.data = data
+    while cursor.current():
+        prefix, suffix = block_string(&cursor.block, PREFIX_STRING), block_string(&cursor.block, KEY_STRINGS + cursor.at)
+        key.size = prefix.size + suffix.size
+        if key.size > BLOCK_KEY_MAX:
+            return False
+        memcpy(data, prefix.data, prefix.size)
+        memcpy(data + prefix.size, suffix.data, suffix.size)
+        if not starts_with(data, key.size, text_of(start), PyBytes_GET_SIZE(start)):
+            break
+        if not merge_stored(
+            bucket, key, block_string(&cursor.block, KEY_STRINGS + cursor.block.count + cursor.at), keys, merge
+        ):
+            return False
+        cursor.at += 1
+    return True
+
+
+cdef int merge_stored(BucketState bucket, BlockText key, BlockText value, list keys, Merge* merge) except -1:
+    """Merge one entry of the table, after the memtables' earlier rows. False: the key cannot be cached.
+
+    It runs no Python code, so the entry may lie in LMDB's mapping.
+    """
+    cdef Py_ssize_t skip = PREFIX + merge.skip
+    if key.size >= ORDERED_KEY_MAX:
+        merge.large = True
+        return False
+    if value.size < 6 or value.data[4] != 0:
+        return False
+    if get32(value.data) != crc32(crc32(0, key.data, key.size), value.data + 4, value.size - 4):
+        return False
+    if not merge_layers(bucket, keys, key.data + PREFIX, key.size - PREFIX, merge):
+        merge_row(merge, key.data + skip, key.size - skip, value.data + 5, value.size - 5)
+    return not merge.large
 
 
 cdef int merge_layers(

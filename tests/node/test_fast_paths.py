@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import inspect
 import os
+import random
 import tempfile
 import threading
 from collections.abc import Callable, Iterator
@@ -330,3 +331,25 @@ def test_threads_see_complete_records_while_the_cache_evicts(open_node: Callable
         thread.join()
     assert not torn
     check_invariants(node._store)
+
+
+@pytest.mark.parametrize("cache", [30_000, 1 << 24])
+def test_large_batches_keep_cached_keys_exact(open_node: Callable[..., crdtsync.Node], cache: int) -> None:
+    node, rng = open_node(cache_bytes_max=cache), random.Random(cache)
+    names = [f"{start}{number}" for start in ("k", "é", "世") for number in range(100)]
+    maps: dict[str, dict[str, int]] = {name: {} for name in names}
+    registers = dict.fromkeys(names)
+    for number in range(12):
+        fields = {name: dict.fromkeys(rng.sample("abcde", rng.randint(1, 5)), number) for name in rng.sample(names, 90)}
+        written = rng.sample(names, 90)
+        with node.batch():
+            node.update_many(fields)
+            node.set_many(written, [number] * len(written))
+        registers |= dict.fromkeys(written, number)
+        for name, record in fields.items():
+            maps[name] |= record
+        if number % 4 == 1:
+            node._store.checkpoint()
+        read = rng.sample(names, 150)
+        assert node.read_many(read, type="map").tolist() == [maps[name] for name in read]
+        assert [node.lwwregister(name).value for name in read] == [registers[name] for name in read]

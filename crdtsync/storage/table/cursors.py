@@ -36,10 +36,6 @@ class RangeCursor:
         self._first = [] if pair is None else [pair]
         return pair is not None
 
-    def key(self) -> bytes:
-        """Return the key that `set_range` found."""
-        return self._first[0][0]
-
     def iternext(self) -> Iterator[tuple[bytes, bytes]]:
         """Return an iterator over the pairs from that key on."""
         return chain(self._first, self._rest)
