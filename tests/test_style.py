@@ -63,6 +63,7 @@ ARROWS = {
     "__init__": LEAVES | {"node", "handles", "service", "client", "aio", "rows.columns"},
     "aio": {"node", "client", "keywords"},
     "testing": LEAVES | {"__init__", "transport.memory"},
+    "testing.connectors": LEAVES | {"__init__", "hub"},
     "files": LEAVES,
     "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
     "hub": LEAVES | {"asgi", "__init__", "files"},  # of the store, the public API only
@@ -106,7 +107,7 @@ HEAVY = {
     "rich": {"cli", "devtools.demo"},
     "opentelemetry": {"hub.tracing.tracer", "hub.tracing.inbound", "hub.tracing.outbound"},
     "prometheus_client": {"web"},
-    "pytest": {"testing.plugin"},
+    "pytest": {"testing.plugin", "testing.connectors"},
     "psutil": {"devtools.bench"},
     "hdrh": {"devtools.bench"},
 }

@@ -11,7 +11,8 @@ from crdtsync.hub import config
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import messages
-from tests.hub.contract import ENTITY, SECONDS, items
+from crdtsync.testing.connectors import NotApplicable
+from tests.hub.contract import ENTITY, SECONDS, cut, items
 from tests.system.integration.waiting import until
 
 AWKWARD = 'é "x" 100%41,\r\nSet-Cookie: a=b\x00\uffff'
@@ -82,18 +83,28 @@ class Channel:
     """The `origin` or `target` of a contract: a system that carries messages.
 
     `send(key, body)` publishes one, with the body None for a deletion.  `receive()` returns (body, headers) of
-    those that the hub has published; it may repeat some.
+    those that the hub has published; it may repeat some.  The hub reaches the system through `relay`.
     """
 
-    def __init__(self, kind, settings, direction, resource, send=None, receive=None):
-        self.send, self.receive, self.latest = send, receive, {}
+    refused = ("inflated", 1)
+
+    def __init__(self, kind, settings, direction, resource, send=None, receive=None, relay=None):
+        self.send, self.receive, self.relay, self.latest = send, receive, relay, {}
         self.toml = f'[systems.outside]\ntype = "{kind}"\n{settings}\n' + flow(direction, resource, RETRY_SOON, "item")
+        if direction == "out":
+            self.toml += 'transform = "tests.hub.contract:inflate"\n'
 
     def put(self, key, title, quantity):
         self.send(key, json.dumps({"id": key, "title": title, "quantity": quantity}))
 
     def delete(self, key):
         self.send(key, None)
+
+    def put_unreadable(self):
+        self.send("unreadable", "not JSON")
+
+    def outage(self):
+        return cut(self.relay)
 
     def read(self):
         for body, headers in self.receive():
@@ -104,6 +115,13 @@ class Channel:
 
     def decode(self, body, headers):
         return messages.decode("", body, headers)
+
+
+def only_webhooks(origin):
+    """Declare what cannot apply to a system that the hub never calls."""
+    origin.outage = NotApplicable("The hub makes no calls to a system that only sends webhooks.")
+    origin.backfill = origin.offline = NotApplicable("A webhook reaches only a hub that is running.")
+    return origin
 
 
 def deletion_headers(key):

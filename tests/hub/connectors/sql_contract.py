@@ -2,15 +2,19 @@
 
 import pytest
 
-from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
+from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
+from tests.hub.contract import ENTITY, SECONDS, items
 from tests.system.integration.waiting import until
 
 
 class Items:
     """The table `items`.  `run(statement, parameters)` executes SQL with %s for parameters, and returns its rows."""
 
-    def __init__(self, run, system, columns="sku text PRIMARY KEY"):
-        self.run, self.system = run, system
+    refused = ("x", -1)
+    put_unreadable = NotApplicable("Every row of a table can be read.")
+
+    def __init__(self, run, system, outage, columns="sku text PRIMARY KEY"):
+        self.run, self.system, self.outage = run, system, outage
         run(f"CREATE TABLE items ({columns}, name text, quantity integer CHECK (quantity >= 0), notes text)", ())
         self.flow("both")
 
@@ -32,6 +36,9 @@ class Items:
         upsert = "ON CONFLICT (sku) DO UPDATE SET name = excluded.name, quantity = excluded.quantity"
         self.run(f"INSERT INTO items (sku, name, quantity) VALUES (%s, %s, %s) {upsert}", row)
 
+    def set_title(self, key, title):
+        self.run("UPDATE items SET name = %s WHERE sku = %s", (title, key))
+
     def delete(self, key):
         self.run("DELETE FROM items WHERE sku = %s", (key,))
 
@@ -39,7 +46,7 @@ class Items:
         return {key: tuple(rest) for key, *rest in self.run("SELECT sku, name, quantity FROM items", ())}
 
 
-class SqlContract(SourceContract, SinkContract):
+class SqlContract(SourceContract, SinkContract, TwoWayContract):
     """The `table` fixture is an `Items`."""
 
     @pytest.fixture
@@ -50,7 +57,11 @@ class SqlContract(SourceContract, SinkContract):
     def target(self, table):
         return table.flow("out")
 
-    def test_edits_go_both_ways(self, hub, table):
+    @pytest.fixture
+    def two_way(self, table):
+        return table
+
+    def test_rapid_edits_and_a_change_of_the_key_go_both_ways(self, hub, table):
         table.put("A", "Kettle", 1)
         node = hub(ENTITY + table.toml).node
 
@@ -70,8 +81,3 @@ class SqlContract(SourceContract, SinkContract):
         table.delete("C")
         agree({})
         assert not list(node.keys("~hub/dead/"))
-
-    def test_a_refused_record_is_a_dead_letter_and_the_others_arrive(self, hub, target):
-        node = hub(ENTITY + target.toml).node
-        node.update_many({f"item:{n}": {"title": "x", "quantity": n} for n in (1, -1, 2)})
-        until(lambda: target.read() == {"1": ("x", 1), "2": ("x", 2)} and list(node.keys("~hub/dead/")), SECONDS)

@@ -15,8 +15,9 @@ import urllib3
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Request
 from crdtsync.hub.connectors.standard_webhooks import sign
-from tests.hub.connectors.messaging import Channel, connect, flow, hub_file, read  # noqa: F401
-from tests.hub.contract import ENTITY, SECONDS, SourceContract, items
+from crdtsync.testing.connectors import SourceContract
+from tests.hub.connectors.messaging import Channel, connect, flow, hub_file, only_webhooks, read  # noqa: F401
+from tests.hub.contract import ENTITY, SECONDS, items
 from tests.hub.servers import absent, installed, program, sample
 from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
@@ -207,6 +208,9 @@ def changes(send):
     positions = itertools.count(1)
 
     def change(key, body):
+        if key == "unreadable":
+            send(key, json.dumps(envelope("unknown operation", next(positions))))
+            return
         rows = {"after": json.loads(body)} if body else {"before": {"id": key, "title": "", "quantity": 0}}
         send(key, json.dumps(envelope("u" if body else "d", next(positions), **rows)))
 
@@ -218,8 +222,8 @@ class TestHttpThroughTheHub(SourceContract):
     def origin(self):
         send = changes(lambda _, body: deliver(origin.hub, body))
         origin = Channel("debezium", f'webhook_secret = "{SECRET}"', "in", "products", send=send)
-        origin.offline, origin.attach = False, lambda hub: setattr(origin, "hub", hub)
-        return origin
+        origin.attach = lambda hub: setattr(origin, "hub", hub)
+        return only_webhooks(origin)
 
     def test_key_changes_and_a_replay_after_a_restart_of_debezium(self, hub, origin):
         running = hub(ENTITY + origin.toml + 'key = "sku"\nprimary_key = ["id"]')
@@ -245,7 +249,7 @@ class TestKafkaThroughTheHub(SourceContract):
             assert producer.flush(30) == 0
 
         settings = f'bootstrap_servers = "{kafka.address}"\ntopics = ["{topic}"]'
-        yield Channel("debezium", settings, "in", "products", send=changes(send))
+        yield Channel("debezium", settings, "in", "products", send=changes(send), relay=kafka.relay)
         producer.close()
 
 

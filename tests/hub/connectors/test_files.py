@@ -4,7 +4,7 @@ import csv
 import io
 import re
 import sqlite3
-from contextlib import closing
+from contextlib import closing, contextmanager
 from decimal import Decimal
 from pathlib import Path
 
@@ -12,7 +12,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from crdtsync.hub import codec, state
-from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
+from crdtsync.testing.connectors import SinkContract, SourceContract
+from tests.hub.contract import ENTITY, SECONDS, items
 from tests.system.integration.waiting import until
 
 ROOT = Path(__file__).parents[3]
@@ -53,13 +54,27 @@ def deliver(path, text):
     path.with_suffix(".tmp").replace(path)
 
 
+@contextmanager
+def replaced_by_a_file(folder):
+    away = folder.rename(folder.with_name("away"))
+    folder.touch()
+    yield
+    folder.unlink()
+    away.rename(folder)
+
+
 class Target:
+    refused = ("x", 2**70)
+
     def __init__(self, folder, mode="incremental"):
         self.folder = folder / "item"
         self.toml = SYSTEM + f'direction = "out"\nevery = "50ms"\nmode = "{mode}"\nbackoff_max = "100ms"\n'
 
     def read(self):
         return current(self.folder, "title", "quantity")
+
+    def outage(self):
+        return replaced_by_a_file(self.folder)
 
 
 class Origin:
@@ -79,6 +94,12 @@ class Origin:
     def delete(self, key):
         self.put(key, "", "", "yes")
 
+    def put_unreadable(self):
+        deliver(self.path.with_name("other.csv"), "a column,but no key\n1,2\n")
+
+    def outage(self):
+        return replaced_by_a_file(self.path.parent)
+
 
 class TestSink(SinkContract):
     @pytest.fixture(params=["incremental", "full"])
@@ -89,7 +110,10 @@ class TestSink(SinkContract):
 class TestSource(SourceContract):
     @pytest.fixture
     def origin(self, tmp_path):
-        return Origin(tmp_path)
+        (tmp_path / "inbox").mkdir()
+        origin = Origin(tmp_path / "inbox")
+        origin.toml = origin.toml.replace('path = "."', 'path = "inbox"')
+        return origin
 
 
 def test_the_documented_hub_turns_csv_into_parquet(hub, tmp_path):

@@ -15,6 +15,7 @@ from cloudevents.core.v1.event import CloudEvent
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Request, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import sign
+from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     RETRY_SOON,
     Channel,
@@ -24,9 +25,10 @@ from tests.hub.connectors.messaging import (
     exchange,
     flow,
     hub_file,
+    only_webhooks,
     write,
 )
-from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
+from tests.hub.contract import ENTITY, SECONDS, cut, items
 from tests.hub.servers import sample
 from tests.hub.servers.relay import Relay
 from tests.system.integration.waiting import until
@@ -318,18 +320,27 @@ class TestWebhooksThroughTheHub(SourceContract, SinkContract):
         def send(key, body):
             body = (body or json.dumps(cloudevent(key, {"id": key}, "item.deleted"))).encode()
             headers = sign(SECRET, str(next(numbers)), body) | {"connection": "close"}
-            assert urllib3.request("POST", origin.url, body=body, headers=headers).status == 200
+            status = urllib3.request("POST", origin.url, body=body, headers=headers).status
+            assert status == (400 if key == "unreadable" else 200)
 
-        origin = Channel("http", INBOUND, "in", "items", send=send)
-        origin.offline = False
+        origin = only_webhooks(Channel("http", INBOUND, "in", "items", send=send))
         origin.attach = lambda hub: setattr(origin, "url", f"http://{hub.address}/hooks/outside/items")
         return origin
 
     @pytest.fixture
     def target(self, api, connect):
         accepted, source = [], connect(text(INBOUND, flow("in")))
-        api.answer = lambda request: accepted.append((request.body, request.headers)) or (200, {}, {})
-        target = Channel("http", f'{api.settings}signing_secret = "{SECRET}"', "out", "", receive=accepted.copy)
+
+        def answer(request):
+            if len(request.body) > 1 << 20:
+                return 413, {}, {}
+            accepted.append((request.body, request.headers))
+            return 200, {}, {}
+
+        api.answer = answer
+        target = Channel(
+            "http", f'{api.settings}signing_secret = "{SECRET}"', "out", "", receive=accepted.copy, relay=api.relay
+        )
         target.decode = lambda body, headers: post(source, body, "", headers).events
         return target
 
@@ -362,16 +373,23 @@ class PolledApi:
         options = 'path = "items"\nupdated_field = "at"\nsince_param = "since"\nsince_format = "seconds"\n'
         self.toml = f'[systems.outside]\ntype = "http"\npoll_interval = "50ms"\n{api.settings}'
         self.toml += flow("in", "items", f'{options}deleted_when = "gone"\n{RETRY_SOON}', "item")
-        self.records, api.answer = {}, self.answer
+        self.records, self.relay, api.answer = {}, api.relay, self.answer
 
     def answer(self, request):
-        return 200, [r for r in list(self.records.values()) if r["at"] >= int(request.query.get("since", 0))], {}
+        since = int(request.query.get("since", 0))
+        return 200, [r for r in list(self.records.values()) if isinstance(r, str) or r["at"] >= since], {}
 
     def put(self, key, title, quantity):
         self.records[key] = {"id": key, "title": title, "quantity": quantity, "at": int(time.time())}
 
     def delete(self, key):
         self.records[key] = {"id": key, "gone": True, "at": int(time.time())}
+
+    def put_unreadable(self):
+        self.records["unreadable"] = "not an object"
+
+    def outage(self):
+        return cut(self.relay)
 
 
 class TestPollingThroughTheHub(SourceContract):
@@ -381,7 +399,7 @@ class TestPollingThroughTheHub(SourceContract):
 
     def test_old_records_are_backfilled_and_an_outage_loses_nothing(self, hub, origin, api):
         origin.records["old"] = {"id": "old", "title": "Lamp", "quantity": 1, "at": 1000}
-        node = self.start(hub, origin).node
+        node = hub(ENTITY + origin.toml).node
         until(lambda: items(node) == {"old": ("Lamp", 1)}, SECONDS)
         api.relay.kill()
         origin.put("new", "Desk", 2)

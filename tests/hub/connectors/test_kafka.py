@@ -9,6 +9,7 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub import codec
 from crdtsync.hub.connector import Unavailable
+from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     FORMATS,
     Channel,
@@ -22,7 +23,6 @@ from tests.hub.connectors.messaging import (
     read,
     write,
 )
-from tests.hub.contract import SinkContract, SourceContract
 from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
 
 # ruff: noqa: F811
@@ -150,7 +150,7 @@ class TestThroughTheHub(SourceContract, SinkContract):
             producer.produce(topic, body, key)
             assert producer.flush(30) == 0
 
-        yield Channel("kafka", f'bootstrap_servers = "{kafka.address}"', "in", topic, send=send)
+        yield Channel("kafka", f'bootstrap_servers = "{kafka.address}"', "in", topic, send=send, relay=kafka.relay)
         producer.close()
 
     @pytest.fixture
@@ -160,7 +160,8 @@ class TestThroughTheHub(SourceContract, SinkContract):
         def receive():
             return [(m.value(), {name: value.decode() for name, value in m.headers()}) for m in kafka.read(topic)]
 
-        return Channel("kafka", f'bootstrap_servers = "{kafka.address}"', "out", topic, receive=receive)
+        settings = f'bootstrap_servers = "{kafka.address}"\ntimeout = "2s"'  # else a failed write can take ten seconds
+        return Channel("kafka", settings, "out", topic, receive=receive, relay=kafka.relay)
 
     def test_an_outage_loses_nothing(self, hub, origin, target, kafka):
         assert_outage_loses_nothing(hub, origin, target, kafka.relay)

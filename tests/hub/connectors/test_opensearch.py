@@ -24,7 +24,8 @@ from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.why import why
-from tests.hub.contract import ENTITY, SECONDS, SinkContract
+from crdtsync.testing.connectors import SinkContract
+from tests.hub.contract import ENTITY, SECONDS
 from tests.hub.servers import free_port
 from tests.hub.servers.certificate import self_signed
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
@@ -160,12 +161,13 @@ def test_check_reports_a_missing_index_and_missing_fields(server, index):
 
 
 @pytest.fixture
-def target(server, index):
+def target(server, index, relayed):
     def read():
         return {key: (found["title"], found["quantity"]) for key, found in server.documents(index).items()}
 
     toml = hub_file(server.url, index, "breaker_pause = 1\nbackoff_max = 1\nbatch_size = 100")
-    return SimpleNamespace(toml=toml.replace("[entities.product]", "").replace('"product"', '"item"'), read=read)
+    toml, outage = relayed(toml.replace("[entities.product]", "").replace('"product"', '"item"'), server.port)
+    return SimpleNamespace(toml=toml, read=read, outage=outage, refused=("x", 2**70))
 
 
 class TestSink(SinkContract):

@@ -18,8 +18,9 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub import config
 from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Unavailable, Write
+from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.sql_contract import Items, SqlContract
-from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
+from tests.hub.contract import ENTITY, SECONDS, items
 from tests.hub.servers.postgres import PostgresServer, execute, postgres_dsn, postgres_server  # noqa: F401
 from tests.system.integration.waiting import until
 
@@ -579,8 +580,11 @@ def test_mistakes_in_the_file_are_explained(keys, message):
 # In a running hub
 
 
-def system(db):
-    return f'type = "postgres"\ndsn = "{db.dsn}"'
+@pytest.fixture
+def erp(db, relayed, postgres_server):  # noqa: F811
+    """The keys of the system, and an outage of it."""
+    dsn, outage = relayed(db.dsn, postgres_server.port)
+    return f'type = "postgres"\ndsn = "{dsn}"', outage
 
 
 def test_the_documented_setup_works_for_a_plain_role(db, hub):
@@ -602,8 +606,8 @@ def test_the_documented_setup_works_for_a_plain_role(db, hub):
 
 class TestTable(SqlContract):
     @pytest.fixture
-    def table(self, db):
-        return Items(db.run, system(db))
+    def table(self, db, erp):
+        return Items(db.run, *erp)
 
     def test_nothing_is_lost_when_the_server_crashes(self, db, hub, table, postgres_server):  # noqa: F811
         table.put("first", "x", 0)
@@ -642,8 +646,8 @@ class TestTable(SqlContract):
 
 class TestIdentityBesideTheKey(SourceContract):
     @pytest.fixture
-    def origin(self, db):
-        return Items(db.run, system(db), "id serial PRIMARY KEY, sku text UNIQUE").flow("in")
+    def origin(self, db, erp):
+        return Items(db.run, *erp, "id serial PRIMARY KEY, sku text UNIQUE").flow("in")
 
     def test_a_key_moves_to_another_row(self, db, hub, origin):
         origin.put("A", "first", 1)
@@ -657,10 +661,13 @@ class TestIdentityBesideTheKey(SourceContract):
 
 
 class Outbox:
-    def __init__(self, db):
+    put_unreadable = Items.put_unreadable
+
+    def __init__(self, db, erp):
         db.run(OUTBOX)
         keys = f'{AS_OUTBOX["flow"]}\nmap = {{ title = "payload.title", quantity = "payload.quantity" }}'
-        self.db, self.toml = db, Items(db.run, system(db)).flow("in", keys).toml.replace('"items"', '"outbox"')
+        table = Items(db.run, *erp).flow("in", keys)
+        self.db, self.toml, self.outage = db, table.toml.replace('"items"', '"outbox"'), table.outage
 
     def put(self, key, title, quantity):
         payload = json.dumps({"title": title, "quantity": quantity})
@@ -672,8 +679,8 @@ class Outbox:
 
 class TestOutbox(SourceContract):
     @pytest.fixture
-    def origin(self, db):
-        return Outbox(db)
+    def origin(self, db, erp):
+        return Outbox(db, erp)
 
     def test_a_backfill_replays_the_rows_in_order(self, db, hub, origin):
         for quantity in range(12):
@@ -686,9 +693,9 @@ class TestOutbox(SourceContract):
 
 
 class History(Items):
-    def __init__(self, db):
+    def __init__(self, db, erp):
         columns = "sku text, valid_from timestamptz, valid_to timestamptz, current boolean, version bigint"
-        super().__init__(db.run, system(db), columns)
+        super().__init__(db.run, *erp, columns)
         self.flow("out", 'mode = "history"\nmap = { title = "name", quantity = "quantity" }')
 
     def read(self):
@@ -697,5 +704,5 @@ class History(Items):
 
 class TestHistory(SinkContract):
     @pytest.fixture
-    def target(self, db):
-        return History(db)
+    def target(self, db, erp):
+        return History(db, erp)

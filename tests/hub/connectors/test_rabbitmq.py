@@ -10,6 +10,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable
+from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     FORMATS,
     Channel,
@@ -24,7 +25,6 @@ from tests.hub.connectors.messaging import (
     read,
     write,
 )
-from tests.hub.contract import SinkContract, SourceContract
 from tests.hub.servers import free_port
 from tests.hub.servers.rabbitmq import MESSAGE_BYTES_MAX, rabbitmq  # noqa: F401
 from tests.hub.servers.relay import Relay
@@ -165,22 +165,28 @@ def test_plaintext_beyond_loopback_is_refused(connect):
 
 class TestThroughTheHub(SourceContract, SinkContract):
     @pytest.fixture
-    def origin(self, rabbitmq):
+    def origin(self, rabbitmq, relayed):
         queue = rabbitmq.queue()
 
         def send(key, body):
             rabbitmq.publish(queue, body or "", headers=None if body else deletion_headers(key))
 
-        return Channel("rabbitmq", f'url = "{rabbitmq.url}"', "in", queue, send=send)
+        url, outage = relayed(rabbitmq.url, rabbitmq.port)
+        origin = Channel("rabbitmq", f'url = "{url}"', "in", queue, send=send)
+        origin.outage = outage
+        return origin
 
     @pytest.fixture
-    def target(self, rabbitmq):
+    def target(self, rabbitmq, relayed):
         queue = rabbitmq.queue(**{"x-queue-type": "quorum"})
 
         def receive():
             return [(body, properties.headers) for properties, body in rabbitmq.take(queue)]
 
-        return Channel("rabbitmq", f'url = "{rabbitmq.url}"', "out", queue, receive=receive)
+        url, outage = relayed(rabbitmq.url, rabbitmq.port)
+        target = Channel("rabbitmq", f'url = "{url}"', "out", queue, receive=receive)
+        target.outage = outage
+        return target
 
     @pytest.mark.long
     def test_a_killed_broker_loses_nothing(self, hub, origin, target, rabbitmq):

@@ -15,7 +15,8 @@ from crdtsync.hub import config
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.operations.reconcile import Reconciler
-from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
+from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract
+from tests.hub.contract import ENTITY, SECONDS, items
 from tests.hub.servers import free_port
 from tests.hub.servers.certificate import self_signed
 from tests.hub.servers.redis import RedisServer, redis_server  # noqa: F401
@@ -314,19 +315,24 @@ def folded(server):
 
 class TestSink(SinkContract):
     @pytest.fixture(params=["json", "hash", "stream"])
-    def target(self, server, request):
+    def target(self, server, request, relayed):
+        options, read = f'mode = "write-through"\nstore_as = "{request.param}"', cached
         if request.param == "stream":
-            return SimpleNamespace(toml=item_flow(server, STREAM), read=lambda: folded(server))
-        options = f'mode = "write-through"\nstore_as = "{request.param}"'
-        return SimpleNamespace(toml=item_flow(server, options), read=lambda: cached(server))
+            options, read = STREAM, folded
+        toml, outage = relayed(item_flow(server, options), server.port)
+        refused = NotApplicable("Redis takes every value that fits the store.")
+        return SimpleNamespace(toml=toml, read=lambda: read(server), outage=outage, refused=refused)
 
 
 class TestSource(SourceContract):
     @pytest.fixture
-    def origin(self, server):
+    def origin(self, server, relayed):
         add = server.client.xadd
+        toml, outage = relayed(item_flow(server, STREAM, "in"), server.port)
         return SimpleNamespace(
-            toml=item_flow(server, STREAM, "in"),
+            toml=toml,
+            outage=outage,
+            put_unreadable=lambda: add("changes", {"body": "not JSON"}),
             put=lambda key, title, quantity: add("changes", {"id": key, "title": title, "quantity": quantity}),
             delete=lambda key: add("changes", {"id": key, "crdtsync-deleted": "true"}),
         )

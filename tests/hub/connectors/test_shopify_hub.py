@@ -3,14 +3,14 @@
 import json
 import random
 from decimal import Decimal
-from types import SimpleNamespace
 
 import pytest
 
+from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.webhooks import post
 from tests.hub.connectors import shopify_support
 from tests.hub.connectors.shopify_support import CUSTOMERS, MOVEMENTS, ORDERS, PRODUCTS, captured, hub_file
-from tests.hub.contract import SECONDS, SinkContract, SourceContract
+from tests.hub.contract import SECONDS, down
 from tests.system.integration.waiting import until
 
 shop = shopify_support.shop
@@ -39,28 +39,48 @@ def attach(shop, running):
     return running
 
 
-class TestSink(SinkContract):
+class Items:
+    """The shop as the fixture of a contract."""
+
+    refused = ("", 1)
+    put_unreadable = NotApplicable("The API has a schema. Unreadable webhooks are tested in test_shopify.py.")
+
+    def __init__(self, shop, direction):
+        self.shop, self.delete = shop, shop.delete
+        self.toml = item_flow(shop.settings | {"poll_interval": "200ms"}, direction)
+        if direction != "out":
+            self.attach = lambda running: attach(shop, running)
+
+    def put(self, key, title, quantity):
+        if key in self.shop.products():
+            self.shop.edit(key, title=title, stock=quantity)
+        else:
+            self.shop.add_product(key, title, 1, quantity)
+
+    def set_title(self, key, title):
+        self.shop.edit(key, title=title)
+
+    def read(self):
+        return {sku: (product["title"], product["stock"]) for sku, product in self.shop.products().items()}
+
+    def outage(self):
+        return down(self.shop)
+
+
+class TestShopify(SinkContract, SourceContract, TwoWayContract):
     @pytest.fixture
     def target(self, shop):
-        def read():
-            return {sku: (product["title"], product["stock"]) for sku, product in shop.products().items()}
+        return Items(shop, "out")
 
-        return SimpleNamespace(toml=item_flow(shop.settings, "out"), read=read)
-
-
-class TestSource(SourceContract):
     @pytest.fixture(params=["webhooks", "polling"])
     def origin(self, shop, request):
-        def put(key, title, quantity):
-            if key in shop.products():
-                shop.edit(key, title=title, stock=quantity)
-            else:
-                shop.add_product(key, title, 1, quantity)
-
         if request.param == "polling":
             shop.topics.clear()
-        toml = item_flow(shop.settings | {"poll_interval": "200ms"}, "in")
-        return SimpleNamespace(toml=toml, put=put, delete=shop.delete, attach=lambda running: attach(shop, running))
+        return Items(shop, "in")
+
+    @pytest.fixture
+    def two_way(self, shop):
+        return Items(shop, "both")
 
 
 @pytest.fixture

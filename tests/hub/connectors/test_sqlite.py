@@ -2,7 +2,7 @@
 
 import shutil
 import sqlite3
-from contextlib import closing
+from contextlib import closing, contextmanager
 from datetime import date
 from decimal import Decimal
 
@@ -221,7 +221,16 @@ def test_a_part_of_a_column_cannot_be_written(db):
 class TestInAHub(SqlContract):
     @pytest.fixture
     def table(self, db):
-        return Items(lambda query, row: db.rows(query.replace("%s", "?"), *row), 'type = "sqlite"\npath = "erp.db"')
+        @contextmanager
+        def outage():
+            away = db.path.rename(db.path.with_name("away.db"))
+            yield
+            away.rename(db.path)
+
+        def run(query, row):
+            return db.rows(query.replace("%s", "?"), *row)
+
+        return Items(run, 'type = "sqlite"\npath = "erp.db"', outage)
 
 
 def test_nothing_is_written_to_a_file_that_was_moved(db, tmp_path):

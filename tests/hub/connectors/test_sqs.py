@@ -7,6 +7,7 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable
+from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     Channel,
     assert_arrived,
@@ -20,7 +21,6 @@ from tests.hub.connectors.messaging import (
     read,
     write,
 )
-from tests.hub.contract import SinkContract, SourceContract
 from tests.hub.servers.sqs import sqs  # noqa: F401
 
 # ruff: noqa: F811
@@ -104,7 +104,7 @@ class TestThroughTheHub(SourceContract, SinkContract):
             ids = {"MessageGroupId": "all", "MessageDeduplicationId": str(next(numbers))}
             sqs.send(queue, body or "null", {} if body else deletion_headers(key), **ids)
 
-        return Channel("sqs", sqs.settings, "in", queue, send=send)
+        return Channel("sqs", sqs.settings, "in", queue, send=send, relay=sqs.relay)
 
     @pytest.fixture
     def target(self, sqs):
@@ -116,7 +116,7 @@ class TestThroughTheHub(SourceContract, SinkContract):
                 for m in sqs.take(queue)
             ]
 
-        return Channel("sqs", sqs.settings, "out", queue, receive=receive)
+        return Channel("sqs", sqs.settings, "out", queue, receive=receive, relay=sqs.relay)
 
     @pytest.mark.long
     def test_an_outage_loses_nothing(self, hub, origin, target, sqs):

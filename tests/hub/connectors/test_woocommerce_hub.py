@@ -2,13 +2,13 @@
 
 import time
 from decimal import Decimal
-from types import SimpleNamespace
 
 import pytest
 
+from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import CUSTOMERS, ORDERS, PRODUCTS, hub_file, table
-from tests.hub.contract import SECONDS, SinkContract, SourceContract
+from tests.hub.contract import SECONDS, down
 from tests.system.integration.waiting import until
 
 POLLING = {"poll_interval": 0.2, "overlap": 2}
@@ -34,30 +34,53 @@ def attach(shop, running):
     return running
 
 
-@pytest.fixture
-def target(shop):
-    def read():
-        return {sku: (item["title"], item["stock"]) for sku, item in shop.products().items()}
-
-    return SimpleNamespace(toml=ITEMS.format(table(shop.settings), "out"), read=read)
+def spoil(data, record):
+    """A flow's transform.  The shop takes every title and every integer."""
+    return data | {"stock_quantity": "many"} if record.get("title") == "spoiled" else data
 
 
-@pytest.fixture(params=["polling", "both"])
-def origin(shop, request):
-    def put(sku, title, quantity):
-        if sku in shop.products():
-            shop.edit(sku, title=title, stock=quantity)
+class Items:
+    """The shop as the fixture of a contract."""
+
+    refused = ("spoiled", 1)
+    put_unreadable = NotApplicable("The API returns objects. Unreadable webhooks are tested in test_woocommerce.py.")
+
+    def __init__(self, shop, direction, webhooks=False):
+        self.shop, self.delete = shop, shop.delete
+        self.toml = ITEMS.format(table(shop.settings | POLLING), direction)
+        if direction == "out":
+            self.toml += f'transform = "{__name__}:spoil"'
+        if webhooks:
+            self.attach = lambda running: attach(shop, running)
+
+    def put(self, sku, title, quantity):
+        if sku in self.shop.products():
+            self.shop.edit(sku, title=title, stock=quantity)
         else:
-            shop.add_product(sku, title, "1", quantity)
+            self.shop.add_product(sku, title, "1", quantity)
 
-    origin = SimpleNamespace(toml=ITEMS.format(table(shop.settings | POLLING), "in"), put=put, delete=shop.delete)
-    if request.param == "both":
-        origin.attach = lambda running: attach(shop, running)
-    return origin
+    def set_title(self, sku, title):
+        self.shop.edit(sku, title=title)
+
+    def read(self):
+        return {sku: (item["title"], item["stock"]) for sku, item in self.shop.products().items()}
+
+    def outage(self):
+        return down(self.shop)
 
 
-class TestWooCommerce(SinkContract, SourceContract):
-    pass
+class TestWooCommerce(SinkContract, SourceContract, TwoWayContract):
+    @pytest.fixture
+    def target(self, shop):
+        return Items(shop, "out")
+
+    @pytest.fixture(params=["polling", "both"])
+    def origin(self, shop, request):
+        return Items(shop, "in", webhooks=request.param == "both")
+
+    @pytest.fixture
+    def two_way(self, shop):
+        return Items(shop, "both", webhooks=True)
 
 
 def test_webhooks_alone(hub, shop):

@@ -1,0 +1,121 @@
+"""Sits between a running hub and a connector class: checks and records each call, and injects failures."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partialmethod
+from typing import Any
+
+import pytest
+
+from crdtsync.hub import Connector, ConnectorBug, Event, Flow, Page, Receipt, Request, Result, Unavailable, Write
+from crdtsync.hub.connector_faults import check_events, check_page, check_receipt, check_results, describe
+
+
+class Interrupted(Unavailable):
+    """A failure that the test injects.  The hub closes the connector and makes a new one, as it does after a crash."""
+
+
+class Probe:
+    """The hub's threads append to the lists, and the test reads them and sets the hooks."""
+
+    def __init__(self) -> None:
+        self.bugs: list[str] = []  # malformed return values, and exceptions other than Unavailable
+        self.outages: list[str] = []  # the message of each Unavailable that the connector raised
+        self.writes: list[Write] = []  # that the connector has answered, other than with "retry"
+        self.pages = Counter[str]()  # that the hub has taken, by method
+        self.passes = Counter[str]()  # of `poll` and `scan` that came to their end
+        self.reading = True  # otherwise `stream`, `poll` and `scan` are interrupted
+        self.loses_page: Callable[[str, Page], bool] = lambda method, page: False  # before the hub stores it
+        self.stops_after: Callable[[str, Page], bool] = lambda method, page: False  # after the hub has stored it
+        self.loses_answer: Callable[[Sequence[Write]], bool] = lambda writes: False  # after the system has applied them
+        self.write_is_held = False
+        self._writes_allowed: int | None = None
+        self._gate = threading.Condition()
+
+    def install(self, kind: type[Connector], patch: pytest.MonkeyPatch) -> None:
+        """Wrap the methods that the class has, so that `Connector.can` answers as before."""
+        wrappers: dict[str, Callable[..., Any]] = {"fetch": self._fetch, "receive": self._receive, "write": self._write}
+        for name in ("stream", "poll", "scan", *wrappers):
+            original = getattr(kind, name)
+            if original is not getattr(Connector, name):
+                wrapper = wrappers.get(name, self._pages)
+                patch.setattr(kind, name, partialmethod(_call, wrapper, name, original))
+
+    def allow_writes(self, batches: int | None) -> None:
+        """Let this many more calls of `write` reach the connector, and hold the next.  None lifts the limit."""
+        with self._gate:
+            self._writes_allowed, self.write_is_held = batches, False
+            self._gate.notify_all()
+
+    @contextmanager
+    def _watching(self, method: str) -> Iterator[None]:
+        try:
+            yield
+        except Interrupted:
+            raise
+        except Unavailable as error:
+            self.outages.append(str(error))
+            raise
+        except ConnectorBug as error:
+            self.bugs.append(str(error))
+            raise
+        except Exception as error:
+            self.bugs.append(f"`{method}` failed with something other than Unavailable. {describe(error)}")
+            raise
+
+    def _pages(self, method: str, call: Callable[..., Iterator[Page]], *arguments: Any) -> Iterator[Page]:
+        with self._watching(method):
+            if not self.reading:
+                raise Interrupted("The test keeps the hub from reading.")
+            pages = call(*arguments)
+            try:
+                for page in pages:
+                    check_page(page, method)
+                    if not self.reading or self.loses_page(method, page):
+                        raise Interrupted("The test drops a page before the hub has stored it.")
+                    yield page
+                    self.pages[method] += 1
+                    if self.stops_after(method, page):
+                        raise Interrupted("The test makes the hub resume from its stored position.")
+            finally:
+                getattr(pages, "close", lambda: None)()
+            self.passes[method] += 1
+
+    def _fetch(self, method: str, call: Callable[..., list[Event]], flow: Flow, refs: Sequence[Any]) -> list[Event]:
+        with self._watching(method):
+            events = call(flow, refs)
+            check_events(events, method)
+            return events
+
+    def _receive(self, method: str, call: Callable[..., Receipt], request: Request) -> Receipt:
+        with self._watching(method):
+            receipt = call(request)
+            check_receipt(receipt)
+            return receipt
+
+    def _write(
+        self, method: str, call: Callable[..., list[Result]], flow: Flow, writes: Sequence[Write]
+    ) -> list[Result]:
+        with self._gate:
+            while self._writes_allowed == 0:
+                self.write_is_held = True
+                self._gate.wait()
+            if self._writes_allowed is not None:
+                self._writes_allowed -= 1
+        with self._watching(method):
+            results = call(flow, writes)
+            check_results(results, writes)
+            if self.loses_answer(writes):
+                raise Interrupted("The test drops the answer to a write, so the hub repeats it.")
+            self.writes += [write for write, result in zip(writes, results, strict=True) if result.status != "retry"]
+            return results
+
+
+def _call(
+    connector: Connector, wrapper: Callable[..., Any], method: str, original: Callable[..., Any], *arguments: Any
+) -> Any:
+    return wrapper(method, original.__get__(connector), *arguments)

@@ -1,0 +1,102 @@
+"""The cases for a connector that the hub writes to."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crdtsync.hub import Write
+from crdtsync.testing.connectors.fixtures import Item, Target, needed
+from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
+
+
+class SinkContract(Contract):
+    """Needs the fixture `target`: a `Target`."""
+
+    def test_sink_gets_what_was_there_and_what_changes(self, harness: Harness, target: Target) -> None:
+        harness.start()
+        expected: dict[str, Item] = {"A-1": ("Kettle", 1)}
+        harness.put(expected)
+        harness.stop()
+        harness.start(target)
+        harness.wait_for(target.read, expected, "A record from before the flow's first start did not arrive.")
+        harness.put({AWKWARD_KEY: (AWKWARD_TITLE, 0)})
+        for quantity in range(2, 30):
+            harness.node.map("item:A-1")["quantity"] = quantity
+        expected = {"A-1": ("Kettle", 29), AWKWARD_KEY: (AWKWARD_TITLE, 0)}
+        harness.wait_for(target.read, expected, "A new record and a changed one did not both arrive.")
+        harness.node.delete("item:A-1")
+        del expected["A-1"]
+        harness.wait_for(target.read, expected, "A deletion did not arrive.")
+        assert_check_passes(harness, target)
+
+    def test_sink_resumes_and_takes_repeats(self, harness: Harness, target: Target) -> None:
+        harness.start(target)
+        expected: dict[str, Item] = {f"K{number}": ("old", number) for number in range(25)}
+        harness.put(expected)
+        harness.wait_for(target.read, expected, "New records did not arrive.")
+        harness.stop()
+        for consumer in harness.node.consumers():  # as if the hub had been killed before each commit
+            if consumer.name.startswith("hub:"):
+                harness.node.delete_consumer(consumer.name)
+        harness.node.map("item:K3")["title"] = "new"
+        harness.node.delete("item:K4")
+        expected["K3"] = ("new", 3)
+        del expected["K4"]
+        harness.start(target)
+        harness.wait_for(target.read, expected, "Changes since the hub's last run did not arrive.")
+
+    def test_sink_takes_a_write_again_whose_answer_was_lost(self, harness: Harness, target: Target) -> None:
+        """A creation, a change and a deletion are each applied twice."""
+        probe, lost = harness.probe, list[Write]()
+
+        def loses_answer(writes: Sequence[Write]) -> bool:
+            if lost:
+                return False
+            lost.extend(writes)
+            return True
+
+        probe.loses_answer = loses_answer
+        harness.start(target)
+        steps: list[dict[str, Item]] = [{"A": ("Kettle", 1)}, {"A": ("Kettle", 2)}, {}]
+        for expected in steps:
+            if expected:
+                harness.put(expected)
+            else:
+                harness.node.delete("item:A")
+            harness.wait(lambda: lost and probe.writes, "The hub's write was not repeated and answered.")
+            harness.wait_for(target.read, expected, "A repeated write left the wrong state.")
+            probe.writes.clear()
+            lost.clear()
+        harness.put({"B": ("Pot", 1)})  # once this arrives, the hub has dealt with the last answer
+        harness.wait_for(target.read, {"B": ("Pot", 1)}, "A write after a repeated one did not arrive.")
+
+    def test_sink_survives_an_outage(self, harness: Harness, target: Target) -> None:
+        outage, probe = needed(target, "outage"), harness.probe
+        harness.start(target)
+        expected: dict[str, Item] = {"A": ("before", 1), "B": ("before", 2)}
+        harness.put(expected)
+        harness.wait_for(target.read, expected, "New records did not arrive.")
+        probe.outages.clear()
+        expected = {"A": ("during", 1), "C": ("during", 3)}
+        with outage():
+            harness.put(expected)
+            harness.node.delete("item:B")
+            # The first failure is that of an open connection, and the second that of a new one.
+            harness.wait(lambda: len(probe.outages) >= 2, "`write` did not raise Unavailable during the outage.")
+        harness.wait_for(target.read, expected, "Changes that were made during the outage did not arrive after it.")
+
+    def test_sink_rejects_one_record_and_takes_the_others(self, harness: Harness, target: Target) -> None:
+        refused = needed(target, "refused")
+        harness.dead_letters_allowed = 1
+        harness.start(target)
+        harness.put({"A": ("Kettle", 1), "B": refused, "C": ("Pot", 3)})
+        expected: dict[str, Item] = {"A": ("Kettle", 1), "C": ("Pot", 3)}
+        harness.wait(harness.dead_letters, 'The refused record is no dead letter. Return Result("rejected", reason).')
+        (letter,) = harness.dead_letters()
+        assert letter["key"] == "B", f"{letter['key']} was rejected in place of B. Return the results in order."
+        assert letter["reason"], "The rejection has no reason. Operators see it in the dead letter."
+        harness.wait_for(target.read, expected, "A refused record held up the others of its batch.")
+        expected["B"] = ("Corrected", 2)
+        harness.put({"B": expected["B"]})
+        harness.wait_for(target.read, expected, "A record that was refused did not arrive after its correction.")
+        harness.wait(lambda: not harness.dead_letters(), "The dead letter stayed after the record's correction.")

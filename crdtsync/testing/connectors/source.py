@@ -1,0 +1,124 @@
+"""The cases for a connector that the hub reads from."""
+
+from __future__ import annotations
+
+import pytest
+
+from crdtsync.hub import Page
+from crdtsync.testing.connectors.fixtures import Item, NotApplicable, Origin, deletes, needed
+from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
+
+SCAN_INTERRUPTIONS = 3
+
+
+class SourceContract(Contract):
+    """Needs the fixture `origin`: an `Origin`."""
+
+    def test_source_brings_creations_changes_and_deletions(self, harness: Harness, origin: Origin) -> None:
+        harness.start(origin)
+        expected: dict[str, Item] = {"A-1": ("Kettle", 1), AWKWARD_KEY: (AWKWARD_TITLE, 0)}
+        _put(origin, expected)
+        harness.wait_for(harness.items, expected, "New records did not reach the store.")
+        for quantity in range(2, 12):
+            origin.put("A-1", "Kettle", quantity)
+        expected["A-1"] = ("Kettle", 11)
+        harness.wait_for(harness.items, expected, "The last of several quick changes did not prevail in the store.")
+        if deletes(origin):
+            needed(origin, "delete")("A-1")
+            del expected["A-1"]
+            harness.wait_for(harness.items, expected, "A deletion did not reach the store.")
+        assert_check_passes(harness, origin)
+
+    def test_source_brings_what_was_there(self, harness: Harness, origin: Origin) -> None:
+        """A scan is interrupted after its first pages, and must go on from their positions."""
+        if hasattr(origin, "backfill"):
+            needed(origin, "backfill")
+        expected = _numbered(12, "old")
+        _put(origin, expected)
+        probe = harness.probe
+        probe.stops_after = lambda method, page: method == "scan" and probe.pages["scan"] <= SCAN_INTERRUPTIONS
+        harness.start(origin)
+        harness.wait_for(harness.items, expected, "Records from before the first start did not reach the store.")
+        harness.wait_until_reading(origin)
+
+    def test_source_resumes_after_a_restart(self, harness: Harness, origin: Origin) -> None:
+        harness.start(origin)
+        expected = _numbered(12, "old")
+        _put(origin, expected)
+        harness.wait_for(harness.items, expected, "New records did not reach the store.")
+        harness.wait_until_reading(origin)
+        harness.stop()
+        keeps_changes = not isinstance(getattr(origin, "offline", None), NotApplicable)
+        if not keeps_changes:
+            harness.start(origin)
+        _change_some(origin, expected)
+        if keeps_changes:
+            harness.start(origin)
+        harness.wait_for(harness.items, expected, "Changes since the hub's last run did not reach the store.")
+
+    def test_source_repeats_a_page_that_was_not_stored(self, harness: Harness, origin: Origin) -> None:
+        """As after a crash of the hub.  It fails if the connector acknowledges a page before its `yield`."""
+        with harness.connector(origin) as connector:
+            if not (connector.can("stream") or connector.can("poll")):
+                pytest.skip("The connector has neither `stream` nor `poll`, and so no pages.")
+        harness.start(origin)
+        harness.wait_until_reading(origin)
+        lost: list[Page] = []
+
+        def loses_page(method: str, page: Page) -> bool:
+            if lost or not page.events or method == "scan":
+                return False
+            lost.append(page)
+            return True
+
+        harness.probe.loses_page = loses_page
+        expected = _numbered(3, "new")
+        _put(origin, expected)
+        harness.wait(lambda: lost, "Neither `stream` nor `poll` yielded the new records.")
+        harness.wait_for(harness.items, expected, "The events of a page that the hub did not store never came again.")
+
+    def test_source_survives_an_outage(self, harness: Harness, origin: Origin) -> None:
+        outage, probe = needed(origin, "outage"), harness.probe
+        harness.start(origin)
+        expected = _numbered(5, "old")
+        _put(origin, expected)
+        harness.wait_for(harness.items, expected, "New records did not reach the store.")
+        harness.wait_until_reading(origin)
+        probe.outages.clear()
+        with outage():
+            harness.wait(lambda: probe.outages, "The connector did not raise Unavailable during the outage.")
+            probe.reading = False  # the changes below are made before the hub is back
+        _change_some(origin, expected)
+        probe.reading = True
+        harness.wait_for(harness.items, expected, "Changes since the outage began did not reach the store.")
+
+    def test_source_sets_aside_what_it_cannot_read(self, harness: Harness, origin: Origin) -> None:
+        put_unreadable = needed(origin, "put_unreadable")
+        harness.dead_letters_allowed = 1
+        harness.start(origin)
+        harness.wait_until_reading(origin)
+        origin.put("A", "before", 1)
+        put_unreadable()
+        origin.put("B", "after", 2)
+        expected = {"A": ("before", 1), "B": ("after", 2)}
+        harness.wait_for(harness.items, expected, "An unreadable message held up the others.")
+        harness.wait(harness.dead_letters, "An unreadable message vanished. Report it as an Event with `error`.")
+
+
+def _numbered(count: int, title: str) -> dict[str, Item]:
+    return {f"K{number}": (title, number) for number in range(count)}
+
+
+def _put(origin: Origin, records: dict[str, Item]) -> None:
+    for key, (title, quantity) in records.items():
+        origin.put(key, title, quantity)
+
+
+def _change_some(origin: Origin, expected: dict[str, Item]) -> None:
+    """Change, create and delete a record, both in the system and in `expected`."""
+    changes: dict[str, Item] = {"K3": ("new", 3), "K12": ("old", 12)}
+    _put(origin, changes)
+    expected |= changes
+    if deletes(origin):
+        needed(origin, "delete")("K4")
+        del expected["K4"]

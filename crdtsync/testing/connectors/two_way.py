@@ -1,0 +1,89 @@
+"""The cases for a connector that the hub both reads and writes.  An echo is the system's report of the hub's write."""
+
+from __future__ import annotations
+
+from crdtsync.testing.connectors.fixtures import Item, TwoWay, deletes, needed
+from crdtsync.testing.connectors.harness import Contract, Harness
+
+
+class TwoWayContract(Contract):
+    """Needs the fixture `two_way`: a `TwoWay`."""
+
+    def test_edits_go_both_ways(self, harness: Harness, two_way: TwoWay) -> None:
+        _start_with_a_kettle(harness, two_way)
+        harness.node.map("item:A")["quantity"] = 2
+        _agree(harness, two_way, {"A": ("Kettle", 2)}, "a change in the store")
+        two_way.set_title("A", "Urn")
+        _agree(harness, two_way, {"A": ("Urn", 2)}, "a change in the system")
+        harness.put({"B": ("Pot", 3)})
+        harness.node.delete("item:A")
+        _agree(harness, two_way, {"B": ("Pot", 3)}, "a creation and a deletion in the store")
+        if deletes(two_way):
+            needed(two_way, "delete")("B")
+            _agree(harness, two_way, {}, "a deletion in the system")
+
+    def test_an_echo_does_not_undo_a_later_edit(self, harness: Harness, two_way: TwoWay) -> None:
+        """The system gets "first" after the store got "second", so its echo looks like the newest edit."""
+        probe = harness.probe
+        _start_with_a_kettle(harness, two_way)
+        probe.allow_writes(0)
+        harness.node.map("item:A")["title"] = "first"
+        harness.wait(lambda: probe.write_is_held, "The hub did not write a change in the store to the system.")
+        harness.node.map("item:A")["title"] = "second"
+        probe.allow_writes(1)
+        harness.wait_for(two_way.read, {"A": ("first", 1)}, "A change in the store did not reach the system.")
+        _read_past_the_echoes(harness, two_way)
+        assert harness.items()["A"] == ("second", 1), (
+            "The hub took the echo of its own write for an edit. With `marks_own_writes`, set `Event.own` on it. "
+            "Otherwise return the stored record in `Result.event`, with the version that its echo will have."
+        )
+        probe.allow_writes(None)
+        _agree(harness, two_way, {"A": ("second", 1), "B": ("Later", 0)}, "two changes in the store")
+
+    def test_nothing_is_written_back(self, harness: Harness, two_way: TwoWay) -> None:
+        """Neither an edit in the system nor an echo causes a write, so that no loop can start."""
+        probe = harness.probe
+        _start_with_a_kettle(harness, two_way)
+        two_way.set_title("A", "Urn")
+        _agree(harness, two_way, {"A": ("Urn", 1)}, "a change in the system")
+        harness.node.map("item:A")["quantity"] = 2
+        _agree(harness, two_way, {"A": ("Urn", 2)}, "a change in the store")
+        _read_past_the_echoes(harness, two_way)
+        harness.put({"C": ("Last", 0)})
+        harness.wait(lambda: any(write.key == "C" for write in probe.writes), "A new record was not written.")
+        written = [(write.key, write.changed) for write in probe.writes if write.key != "C"]
+        assert len(written) == 1, f"One change in the store should cause one write, but the hub wrote {written}."
+
+    def test_a_write_keeps_an_edit_of_another_field(self, harness: Harness, two_way: TwoWay) -> None:
+        probe = harness.probe
+        _start_with_a_kettle(harness, two_way)
+        probe.allow_writes(0)
+        harness.node.map("item:A")["quantity"] = 2
+        harness.wait(lambda: probe.write_is_held, "The hub did not write a change in the store to the system.")
+        two_way.set_title("A", "Urn")
+        probe.allow_writes(1)
+        harness.wait(lambda: probe.writes, "The hub's write was not answered.")
+        assert two_way.read()["A"][0] == "Urn", (
+            "A write of the quantity undid an edit of the title. Update only `Write.changed` in an existing record."
+        )
+        probe.allow_writes(None)
+        _agree(harness, two_way, {"A": ("Urn", 2)}, "edits of different fields on both sides")
+
+
+def _start_with_a_kettle(harness: Harness, two_way: TwoWay) -> None:
+    harness.start(two_way)
+    harness.wait_until_reading(two_way)
+    two_way.put("A", "Kettle", 1)
+    _agree(harness, two_way, {"A": ("Kettle", 1)}, "a creation in the system")
+
+
+def _agree(harness: Harness, two_way: TwoWay, expected: dict[str, Item], after: str) -> None:
+    __tracebackhide__ = True
+    harness.wait_for(two_way.read, expected, f"The system has the wrong records after {after}.")
+    harness.wait_for(harness.items, expected, f"The store has the wrong records after {after}.")
+
+
+def _read_past_the_echoes(harness: Harness, two_way: TwoWay) -> None:
+    """Create the record B in the system.  By the time the hub has it, it has read what the system reported before."""
+    two_way.put("B", "Later", 0)
+    harness.wait(lambda: "B" in harness.items(), "A creation in the system did not reach the store.")

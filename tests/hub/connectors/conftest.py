@@ -1,0 +1,1 @@
+from tests.hub.contract import relayed  # noqa: F401
