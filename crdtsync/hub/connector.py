@@ -36,7 +36,8 @@ IDLE_SECONDS = 0.25  # `stream` yields a page at least this often, so that the h
 class Unavailable(Exception):
     """The system cannot be used now: it is down, throttles, refuses the credentials, or lacks a table.
 
-    The hub backs off and tries again for as long as it takes.  The message says what failed and what to do.
+    The hub backs off, for at least `retry_after` seconds, and tries again for as long as it takes.  Operators see the
+    message, so it says what failed and what to do.
     """
 
     def __init__(self, message: str, *, retry_after: float = 0) -> None:
@@ -72,7 +73,7 @@ class Event:
 
 @dataclass(slots=True)
 class Page:
-    """Events, and where to resume after them."""
+    """What `stream`, `poll` and `scan` yield: events, and the position at which to resume after them."""
 
     events: list[Event] = field(default_factory=list)
     position: Any = None  # stored atomically with the events' effects; None keeps the stored position
@@ -82,7 +83,7 @@ class Page:
 
 @dataclass(slots=True)
 class Request:
-    """An HTTP request to `/hooks/<system>` or below."""
+    """What `receive` gets: an HTTP request to `/hooks/<system>` or below."""
 
     method: str
     path: str  # the rest after `/hooks/<system>/`, usually empty
@@ -93,7 +94,7 @@ class Request:
 
 @dataclass(slots=True)
 class Receipt:
-    """The events of a webhook, and the response to send once they are on disk."""
+    """What `receive` returns: the events of a webhook, and the response to send once they are on disk."""
 
     events: list[Event] = field(default_factory=list)
     status: int = 200
@@ -139,7 +140,7 @@ class Result:
 
 @dataclass(slots=True)
 class Problem:
-    """A finding of `crdtsync hub check`."""
+    """A finding of `validate` or `check`, which `crdtsync hub check` prints with its file and line."""
 
     message: str  # what is wrong, and what to do
     flow: Flow | None = None  # None: it is about the system
@@ -148,7 +149,10 @@ class Problem:
 
 
 class Connector:
-    """Base of all connectors.  Register one under the entry point group `crdtsync.connectors`."""
+    """Base of all connectors.  docs/guide/connectors.md builds one.
+
+    A system's `type` names it as "module:Class", or by its entry point in the group `crdtsync.connectors`.
+    """
 
     # Its keys in `[systems.NAME]` and in `[[flows]]`.  Raise ValueError in `__post_init__` to refuse a combination.
     # The values of keys with "secret", "password", "token" or "key" in their name, and passwords in URLs, are redacted.
