@@ -246,7 +246,8 @@ class TestACorrectConnector(SourceContract, SinkContract, TwoWayContract):
 
 def run_case(case, system, folder, seconds=40):
     with closing(Harness(folder, seconds)) as harness:
-        getattr(TestACorrectConnector(), f"test_{case}")(harness, system)
+        name, *parameters = case.split()
+        getattr(TestACorrectConnector(), f"test_{name}")(harness, system, *parameters)
 
 
 def direction_of(case):
@@ -264,7 +265,11 @@ EVIDENT = [
     (CannotDeleteTwice, "sink_takes_a_write_again_whose_answer_was_lost", "It does not exist"),
     (BlamesRecordsForAnOutage, "sink_survives_an_outage", "Gave up after 8 attempts"),
     (RejectsTheWholeBatch, "sink_rejects_one_record_and_takes_the_others", "Dead letters: 3, where 1 may be"),
-    (ForgetsToMarkItsWrites, "an_echo_does_not_undo_a_later_edit", "took the echo of its own write for an edit"),
+    (
+        ForgetsToMarkItsWrites,
+        "an_echo_does_not_undo_a_later_edit echo",
+        "did not report the hub's write with `Event.own`",
+    ),
     (SeesAConflictWhereNoneIs, "nothing_is_written_back", "should cause one write"),
     (WritesEveryField, "a_write_keeps_an_edit_of_another_field", "Update only `Write.changed`"),
 ]

@@ -28,10 +28,13 @@ class Probe:
         self.writes: list[Write] = []  # that the connector has answered, other than with "retry"
         self.pages = Counter[str]()  # that the hub has taken, by method
         self.passes = Counter[str]()  # of `poll` and `scan` that came to their end
+        self.own_events = 0  # events with `Event.own` in the pages
         self.reading = True  # otherwise `stream`, `poll` and `scan` are interrupted
         self.loses_page: Callable[[str, Page], bool] = lambda method, page: False  # before the hub stores it
         self.stops_after: Callable[[str, Page], bool] = lambda method, page: False  # after the hub has stored it
         self.loses_answer: Callable[[Sequence[Write]], bool] = lambda writes: False  # after the system has applied them
+        self.answers_pass = threading.Event()  # while it is clear, `write` applies its batch but does not return
+        self.answers_pass.set()
         self.write_is_held = False
         self._writes_allowed: int | None = None
         self._gate = threading.Condition()
@@ -77,6 +80,7 @@ class Probe:
                     check_page(page, method)
                     if not self.reading or self.loses_page(method, page):
                         raise Interrupted("The test drops a page before the hub has stored it.")
+                    self.own_events += sum(bool(event.own) for event in page.events)
                     yield page
                     self.pages[method] += 1
                     if self.stops_after(method, page):
@@ -109,6 +113,7 @@ class Probe:
         with self._watching(method):
             results = call(flow, writes)
             check_results(results, writes)
+            self.answers_pass.wait()
             if self.loses_answer(writes):
                 raise Interrupted("The test drops the answer to a write, so the hub repeats it.")
             self.writes += [write for write, result in zip(writes, results, strict=True) if result.status != "retry"]

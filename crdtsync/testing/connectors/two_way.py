@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from crdtsync.testing.connectors.fixtures import Item, TwoWay, deletes, needed
 from crdtsync.testing.connectors.harness import Contract, Harness
 
@@ -22,20 +24,38 @@ class TwoWayContract(Contract):
             needed(two_way, "delete")("B")
             _agree(harness, two_way, {}, "a deletion in the system")
 
-    def test_an_echo_does_not_undo_a_later_edit(self, harness: Harness, two_way: TwoWay) -> None:
-        """The system gets "first" after the store got "second", so its echo looks like the newest edit."""
+    @pytest.mark.parametrize("earlier", ["echo", "answer"])
+    def test_an_echo_does_not_undo_a_later_edit(self, harness: Harness, two_way: TwoWay, earlier: str) -> None:
+        """The system gets "first" after the store got "second", so its echo looks like the newest edit.
+
+        The echo can reach the hub before `write` returns its answer, or after.
+        """
         probe = harness.probe
         _start_with_a_kettle(harness, two_way)
         probe.allow_writes(0)
         harness.node.map("item:A")["title"] = "first"
         harness.wait(lambda: probe.write_is_held, "The hub did not write a change in the store to the system.")
         harness.node.map("item:A")["title"] = "second"
+        if earlier == "echo":
+            probe.answers_pass.clear()
+        else:
+            probe.reading = False
         probe.allow_writes(1)
         harness.wait_for(two_way.read, {"A": ("first", 1)}, "A change in the store did not reach the system.")
-        _read_past_the_echoes(harness, two_way)
+        if earlier == "echo":
+            _read_past_the_echoes(harness, two_way)
+            probe.answers_pass.set()
+        harness.wait(lambda: probe.write_is_held or harness.items()["A"] != ("second", 1), "No write followed.")
+        if earlier == "answer":
+            probe.reading = True
+            _read_past_the_echoes(harness, two_way)
+        with harness.connector(two_way) as connector:
+            assert probe.own_events or not connector.marks_own_writes, (
+                "The connector has `marks_own_writes`, but `stream` did not report the hub's write with `Event.own`."
+            )
         assert harness.items()["A"] == ("second", 1), (
-            "The hub took the echo of its own write for an edit. With `marks_own_writes`, set `Event.own` on it. "
-            "Otherwise return the stored record in `Result.event`, with the version that its echo will have."
+            "The hub took the echo of its own write for an edit. "
+            "Return the stored record in `Result.event`, with the values and the version that its echo will have."
         )
         probe.allow_writes(None)
         _agree(harness, two_way, {"A": ("second", 1), "B": ("Later", 0)}, "two changes in the store")
