@@ -1,4 +1,4 @@
-# Datetimes, dates and Decimals as MessagePack extensions. Contract: crdtsync/kernels/pure/values.py.
+# Datetimes, dates, Decimals and UUIDs as MessagePack extensions. Contract: crdtsync/kernels/pure/values.py.
 
 from cpython.datetime cimport (
     PyDateTime_DATE_GET_HOUR, PyDateTime_DATE_GET_MICROSECOND, PyDateTime_DATE_GET_MINUTE, PyDateTime_DATE_GET_SECOND,
@@ -8,6 +8,7 @@ from cpython.datetime cimport (
 
 from datetime import UTC as _UTC, date as _date, datetime as _datetime, timedelta as _timedelta, timezone as _timezone
 from decimal import Decimal as _Decimal
+from uuid import UUID as _UUID
 
 import_datetime()
 
@@ -15,6 +16,7 @@ cdef enum:
     EXT_NAIVE = 3  # must match rows.msgpack_ext
     EXT_AWARE = 4
     EXT_DECIMAL = 5
+    EXT_UUID = 6
     EXT_DATE = 7
     DECIMAL_DIGITS_MAX = 200  # must match kernels.pure.values
     DECIMAL_EXPONENT_MAX = 999_999
@@ -24,7 +26,7 @@ cdef enum:
     DAYS_IN_400_YEARS = 146097
 
 cdef int64_t DAY_US = 86_400_000_000LL
-cdef object DATETIME = _datetime, DATE = _date, DECIMAL = _Decimal, UTC = _UTC
+cdef object DATETIME = _datetime, DATE = _date, DECIMAL = _Decimal, UUID = _UUID, UTC = _UTC
 cdef object last_zone = UTC  # the zone of the last decoded datetime, which the next one probably shares
 cdef int64_t last_zone_us = 0
 
@@ -33,13 +35,17 @@ cdef int64_t last_zone_us = 0
 
 
 cdef bytes packed_extension(object value):
-    """Encode a datetime, a date or a Decimal. None: another type, or a value that needs the full encoder."""
+    """Encode a datetime, a date, a Decimal or a UUID. None: another type, or a value that needs the full encoder."""
     cdef unsigned char[4] data
+    cdef bytes unique
     kind = type(value)
     if kind is DATETIME:
         return packed_datetime(value)
     if kind is DECIMAL:
         return packed_decimal(value)
+    if kind is UUID:
+        unique = int.to_bytes(value.int, 16, "big")
+        return extension(EXT_UUID, text_of(unique), 16)
     if kind is not DATE:
         return None
     big32(data, <uint32_t>day_number(value))
@@ -153,7 +159,7 @@ cdef struct Day:
 
 
 cdef object unpacked_extension(unsigned char code, const unsigned char* data, Py_ssize_t size):
-    """Decode a datetime, a date or a Decimal. None: another type, or data that the full decoder may refuse."""
+    """Decode the same types as `packed_extension`. None: another type, or data that the full decoder may refuse."""
     cdef int64_t number
     cdef Py_ssize_t at
     cdef Day day
@@ -167,6 +173,8 @@ cdef object unpacked_extension(unsigned char code, const unsigned char* data, Py
             if data[at] >= 0x80:
                 return None
         return DECIMAL(PyUnicode_DecodeUTF8(<const char*>data, size, NULL))
+    if code == EXT_UUID and size == 16:
+        return UUID(int=<object>big(data, 8) << 64 | <object>big(data + 8, 8))
     if code != EXT_DATE or size != 4:
         return None
     number = <int32_t>big(data, 4)

@@ -1,4 +1,4 @@
-"""Datetimes, dates and Decimals: both kernels give the bytes and values of the general encoder and decoder."""
+"""Datetimes, dates, Decimals and UUIDs: both kernels agree with the general encoder and decoder."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def check(value):
         assert repr(each.registers_read([row_of(payload)], values.load)) == repr([values.load(payload)])
 
 
-@given(st.datetimes(timezones=ZONES) | st.dates() | DECIMALS)
+@given(st.datetimes(timezones=ZONES) | st.dates() | DECIMALS | st.uuids())
 @settings(max_examples=cases(500))
 def test_values_have_their_canonical_bytes(value):
     check(value)

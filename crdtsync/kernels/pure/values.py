@@ -7,6 +7,7 @@ from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 from crdtsync.kernels.pure.rows import row_latest
 
@@ -17,14 +18,14 @@ INTS = (
 )  # fmt: skip
 SIZES = ((0xFF, 0, ">B"), (0xFFFF, 1, ">H"), (2**32 - 1, 2, ">I"))
 CONSTANTS = {None: b"\xc0", False: b"\xc2", True: b"\xc3"}
-NAIVE, AWARE, DECIMAL, DATE = 3, 4, 5, 7  # must match rows.msgpack_ext
+NAIVE, AWARE, DECIMAL, UNIQUE, DATE = 3, 4, 5, 6, 7  # must match rows.msgpack_ext
 FIXED_EXTENSIONS = {1: 0xD4, 2: 0xD5, 4: 0xD6, 8: 0xD7, 16: 0xD8}  # the lead byte by the size of the data
 DECIMAL_DIGITS_MAX, DECIMAL_EXPONENT_MAX = 200, 999_999
 EPOCH, MICROSECOND = datetime(1970, 1, 1), timedelta(microseconds=1)
 
 
 def value_pack(value: object, most: int) -> bytes | None:
-    """Encode None, a bool, a signed 64-bit int, a float, a str, bytes, a datetime, a date or a Decimal.
+    """Encode None, a bool, a signed 64-bit int, a float, a str, bytes, a datetime, a date, a Decimal or a UUID.
 
     Returns None for anything that needs the full encoder: other types, subclasses, NaN, lone surrogates, values of more
     than `most` bytes, a time zone that raises, and a Decimal that is infinite or beyond the limits above.
@@ -62,6 +63,8 @@ def _packed(value: object) -> bytes | None:
         return _extension(DATE, struct.pack(">i", (value - EPOCH.date()).days))
     if type(value) is Decimal:
         return _decimal(value)
+    if type(value) is UUID:
+        return _extension(UNIQUE, value.bytes)
     return CONSTANTS[value] if value is None or kind is bool else None  # type: ignore[index]
 
 
