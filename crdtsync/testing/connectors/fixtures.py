@@ -47,7 +47,10 @@ class Target(Protocol):
 
 
 class TwoWay(Protocol):
-    """A system that the test and the hub both read and write.  It starts empty, and may have `attach`."""
+    """A system that the test and the hub both read and write.  It starts empty.
+
+    It may have `attach`, and `partial_writes = NotApplicable(...)` if every write replaces the whole record.
+    """
 
     toml: str  # a system, and a flow of `item` with direction = "both"
     put: Callable[[str, str, int], object]
@@ -71,6 +74,12 @@ def needed(system: object, name: str) -> Any:
     if isinstance(found, NotApplicable):
         pytest.skip(f"`{name}` is not applicable: {found.reason}")
     return found
+
+
+def assume(system: object, name: str) -> None:
+    """Skip the case if an optional member says that it is not applicable."""
+    if hasattr(system, name):
+        needed(system, name)
 
 
 def deletes(system: object) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from crdtsync.hub import Page
-from crdtsync.testing.connectors.fixtures import Item, NotApplicable, Origin, deletes, needed
+from crdtsync.testing.connectors.fixtures import Item, NotApplicable, Origin, assume, deletes, needed
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
 
 SCAN_INTERRUPTIONS = 3
@@ -31,8 +31,7 @@ class SourceContract(Contract):
 
     def test_source_brings_what_was_there(self, harness: Harness, origin: Origin) -> None:
         """A scan is interrupted after its first pages, and must go on from their positions."""
-        if hasattr(origin, "backfill"):
-            needed(origin, "backfill")
+        assume(origin, "backfill")
         expected = _numbered(12, "old")
         _put(origin, expected)
         probe = harness.probe

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from crdtsync.testing.connectors.fixtures import Item, TwoWay, deletes, needed
+from crdtsync.testing.connectors.fixtures import Item, TwoWay, assume, deletes, needed
 from crdtsync.testing.connectors.harness import Contract, Harness
 
 
@@ -75,6 +75,7 @@ class TwoWayContract(Contract):
         assert len(written) == 1, f"One change in the store should cause one write, but the hub wrote {written}."
 
     def test_a_write_keeps_an_edit_of_another_field(self, harness: Harness, two_way: TwoWay) -> None:
+        assume(two_way, "partial_writes")
         probe = harness.probe
         _start_with_a_kettle(harness, two_way)
         probe.allow_writes(0)

@@ -15,7 +15,7 @@ from cloudevents.core.v1.event import CloudEvent
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Request, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import sign
-from crdtsync.testing.connectors import SinkContract, SourceContract
+from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from tests.hub.connectors.messaging import (
     RETRY_SOON,
     Channel,
@@ -380,10 +380,13 @@ class PolledApi:
         return 200, [r for r in list(self.records.values()) if isinstance(r, str) or r["at"] >= since], {}
 
     def put(self, key, title, quantity):
-        self.records[key] = {"id": key, "title": title, "quantity": quantity, "at": int(time.time())}
+        self.records[key] = {"id": key, "title": title, "quantity": quantity, "at": self.now()}
 
     def delete(self, key):
-        self.records[key] = {"id": key, "gone": True, "at": int(time.time())}
+        self.records[key] = {"id": key, "gone": True, "at": self.now()}
+
+    def now(self):
+        return int(time.time())
 
     def put_unreadable(self):
         self.records["unreadable"] = "not an object"
@@ -406,3 +409,39 @@ class TestPollingThroughTheHub(SourceContract):
         time.sleep(0.2)
         api.relay.start()
         until(lambda: items(node) == {"old": ("Lamp", 1), "new": ("Desk", 2)}, SECONDS)
+
+
+class WritableApi(PolledApi):
+    """It is polled, and stores the records that the hub posts."""
+
+    partial_writes = NotApplicable("Each change is one POST with the full record.")
+
+    def __init__(self, api):
+        super().__init__(api)
+        self.toml = self.toml.replace('direction = "in"', 'direction = "both"')
+
+    def answer(self, request):
+        if request.method == "GET":
+            return super().answer(request)
+        message = json.loads(request.body)
+        record = message["data"]
+        if message["type"].endswith(".deleted"):
+            self.delete(record["id"])
+        else:
+            self.put(record["id"], record["title"], record["quantity"])
+        return 200, {}, {}
+
+    def now(self):
+        return time.time()
+
+    def set_title(self, key, title):
+        self.put(key, title, self.records[key]["quantity"])
+
+    def read(self):
+        return {key: (r["title"], r["quantity"]) for key, r in self.records.copy().items() if not r.get("gone")}
+
+
+class TestBothWaysThroughTheHub(TwoWayContract):
+    @pytest.fixture
+    def two_way(self, api):
+        return WritableApi(api)
