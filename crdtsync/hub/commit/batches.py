@@ -67,8 +67,8 @@ class Committer:
     def _write(self, batch: _Batch) -> None:
         bucket = self._store.bucket
         followers = list(self.followers.values())
-        idle = [follower for follower in followers if not follower.needs(batch.records.get(follower.entity, ()))]
-        with bucket.batch() as written:
+        idle = [each.consumer for each in followers if not each.needs(batch.records.get(each.entity, ()))]
+        with bucket.batch(ignored_by=idle):
             self._set_rows(batch.rows)
             for entity, records in batch.records.items():
                 for record in records:
@@ -77,8 +77,6 @@ class Committer:
                         bucket.delete(f"{entity}:{record.key}", "map")
                     if record.updates:
                         _update_map(bucket.map(f"{entity}:{record.key}"), record.updates)
-        for follower in idle:
-            follower.consumer.ignore(written)
 
     def _set_rows(self, rows: PackedRows) -> None:
         register = self._store.bucket.lwwregister
