@@ -1,23 +1,27 @@
 # cython: language_level=3, wraparound=False, cdivision=True, auto_pickle=False
 """The hub's compiled routines. Each docstring names the Python code that is its reference."""
 
+cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.datetime cimport (
     datetime_day, datetime_hour, datetime_microsecond, datetime_minute, datetime_month, datetime_second, datetime_year,
     import_datetime,
 )
 from cpython.float cimport PyFloat_AS_DOUBLE
 from cpython.long cimport PyLong_AsLongLongAndOverflow
+from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject, PyObject_GenericSetAttr, PyObject_TypeCheck, PyTypeObject
 from cpython.unicode cimport PyUnicode_DecodeASCII, PyUnicode_DecodeUTF8
+from libc.math cimport INFINITY
 from libc.stdint cimport int64_t, uint32_t, uint64_t
-from libc.string cimport memcpy
+from libc.string cimport memcmp, memcpy
 
 from buffer cimport Buffer, close_buffer, open_buffer, put_byte, put_bytes, reserve, taken
 
 cdef extern from "Python.h":
     const char* PyUnicode_AsUTF8AndSize(object text, Py_ssize_t* size) except NULL
+    bint PyUnicode_IS_ASCII(object text)
 
 cdef extern from "datetime.h":
     PyObject* PyDateTime_DATE_GET_TZINFO(object moment)
@@ -40,3 +44,8 @@ cdef object astuple = _msgspec.structs.astuple
 
 include "hub_codec.pxi"
 include "hub_postgres.pxi"
+include "hub_values.pxi"
+include "hub_spans.pxi"
+include "hub_settled_row.pxi"
+include "hub_settled_edits.pxi"
+include "hub_settled_writes.pxi"

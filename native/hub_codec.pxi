@@ -130,6 +130,7 @@ cdef int put_datetime(Buffer* out, unsigned char code, object moment) except -1:
     return put_extension(out, code, text, size)
 
 
+@cython.final
 cdef class Codec:
     """`pack` and `ext_hook` of crdtsync.hub.codec, for its table of extensions.
 
@@ -149,7 +150,7 @@ cdef class Codec:
         self.decimal_code = self.codes[Decimal]
         self.datetime_code = self.codes[Datetime]
 
-    def pack(self, value):
+    cpdef bytes pack(self, value):
         cdef Buffer out
         open_buffer(&out)
         try:
@@ -190,7 +191,7 @@ cdef class Codec:
             if overflow:
                 return self.put_rare(out, value)
             put_integer(out, number)
-        elif type(value) is float:
+        elif isinstance(value, float):
             real = PyFloat_AS_DOUBLE(value)
             memcpy(&bits, &real, 8)
             put_head(out, 0xCB, bits, 8)

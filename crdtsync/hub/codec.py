@@ -67,8 +67,8 @@ def reference_pack(value: Any) -> bytes:
 pack: Callable[[Any], bytes] = reference_pack
 ext_hook: Callable[[int, bytes | memoryview], Any] = reference_ext_hook
 if compiled.AVAILABLE:
-    _codec = compiled.native.Codec(EXTENSIONS, reference_pack)
-    pack, ext_hook = _codec.pack, _codec.ext_hook
+    COMPILED = compiled.native.Codec(EXTENSIONS, reference_pack)
+    pack, ext_hook = COMPILED.pack, COMPILED.ext_hook
 
 _decode = msgspec.msgpack.Decoder(ext_hook=ext_hook).decode
 

@@ -127,7 +127,8 @@ class Pipeline:
         # A settled row holds all links.  If two nodes wrote different ones during a partition, one would be lost.
         one_writer = standing.alone or (len(links) <= 1 and all(i.system in standing.systems for i in links.values()))
         settles = standing.format >= 2 and standing.merging and fits and one_writer
-        return Layout(links, settles, standing.alone)
+        writers = [route.flow for route in self.routes.values() if route.two_way and route.flow.outbound]
+        return Layout(links, settles, standing.alone, frozenset(flow.link for flow in writers if flow.entity == entity))
 
     @property
     def merging(self) -> bool:

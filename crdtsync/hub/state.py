@@ -165,6 +165,13 @@ class State:
             raise ConfigError(f"The hub's state has format {found}; this version reads {FORMAT}. Upgrade crdtsync.")
         return found is not None
 
+    def maps(self, names: list[str]) -> list[dict[str, Any]]:
+        """The values of many records; an empty dict for one that does not exist."""
+        if len(names) < 2:  # as in `Rows.packed`
+            return [self.bucket.map(name).value for name in names]
+        found: list[dict[str, Any]] = self.bucket.read_many(names, type="map").tolist()
+        return found
+
     def links(self, entity: str) -> dict[str, LinkInfo]:
         """All links that an entity has ever had, by the prefix of their rows."""
         return {prefix: LinkInfo(*row) for prefix, row in self.rows.get(LINKS + entity, {}).items()}

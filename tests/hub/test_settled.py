@@ -6,21 +6,27 @@ runs must agree on the records, their sync state, the conflicts, the change log 
 
 import random
 from collections import Counter
+from contextlib import closing
 from decimal import Decimal
+from functools import partial
+from itertools import islice
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import crdtsync
 from crdtsync.hub import parse, state
 from crdtsync.hub.commit.followers import Follower
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.edits.settled import SettledReader
+from crdtsync.hub.edits import settled as edits
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.merge import publishing
+from crdtsync.hub.outbound import settled as outbound
 from crdtsync.hub.outbound import two_way
+from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.outbound.two_way_settled import SettledTwoWay
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.records.settling import essentials
@@ -199,21 +205,27 @@ def play(monkeypatch):
 
 @pytest.fixture
 def shortcuts(monkeypatch):
-    """Counts the events and results that were taken without expanding their records."""
+    """Counts the events and the results that the compiled routines have taken."""
     counts = Counter()
+    shortcut, confirm = edits.SettledFlow.shortcut, outbound.SettledFlow.confirm
 
-    def count(kind, name):
-        original = getattr(kind, name)
+    def counted_shortcut(self, work):
+        take = shortcut(self, work)
 
-        def counted(*arguments):
-            outcome = original(*arguments)
-            counts[name, outcome] += 1
-            return outcome
+        def counted(reading):
+            finding = take(reading)
+            counts["take", finding and finding.outcome] += 1
+            return finding
 
-        monkeypatch.setattr(kind, name, counted)
+        return take and counted
 
-    count(SettledReader, "take")
-    count(SettledTwoWay, "confirm")
+    def counted_confirm(*arguments):
+        taken = confirm(*arguments)
+        counts["confirm", True] += sum(taken)
+        return taken
+
+    monkeypatch.setattr(edits.SettledFlow, "shortcut", counted_shortcut)
+    monkeypatch.setattr(outbound.SettledFlow, "confirm", counted_confirm)
     return counts
 
 
@@ -240,6 +252,7 @@ def deliver(pipeline, name, keys):
     writer = TwoWay(pipeline, pipeline.routes[f"{name}.item"])
     items = writer.plan(keys).items
     writer.confirm(items, [Result() for _ in items], Counter())
+    return [item.write.key for item in items]
 
 
 def test_a_two_way_record_is_one_row_unless_it_is_deleted():
@@ -282,18 +295,56 @@ def test_only_writes_of_services_are_read_back_from_settled_records():
         assert {change.key for change in consumer.next(0)} == {"item:J", "item:K"}
 
 
-def test_a_two_way_flow_reads_back_only_what_it_may_have_to_write():
+def test_a_two_way_flow_is_handed_the_records_that_it_has_to_write():
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
-        consumers = {name: node.consumer(name, "~hub/e/item/", values=False, snapshot=False) for name in "ab"}
-        pipeline.committer.followers |= {name: Follower(each, "item", name) for name, each in consumers.items()}
+        backlogs = [Backlog(pipeline, route) for route in pipeline.routes.values()]
 
-        def reported():
-            return [len(consumer.next(0) or ()) for consumer in consumers.values()]
+        def due():
+            batches = [iter(partial(backlog.next, 0), None) for backlog in backlogs]
+            return [[key for batch in each for key in batch.keys] for each in batches]
 
+        assert due() == [[], []]
         for version in (1, 2):
             apply(pipeline, "a", version, "JK")
-            assert reported() == [0, 2]
+            assert due() == [[], ["J", "K"]]
             deliver(pipeline, "b", "JK")
             apply(pipeline, "b", version, "JK", own=True)
-            assert reported() == [0, 0]
+            assert due() == [[], []]
+
+
+@pytest.mark.parametrize("handed_max", [0, 3, 100])
+def test_a_two_way_flow_that_stops_midway_is_due_the_rest_again(monkeypatch, handed_max):
+    monkeypatch.setattr("crdtsync.hub.outbound.backlog.HANDED_MAX", handed_max)
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY + "batch_size = 2"))
+        written = []
+        for restart in range(2):
+            with closing(Backlog(pipeline, pipeline.routes["b.item"])) as backlog:
+                if not restart:
+                    assert backlog.next(0).keys == []
+                    backlog.commit()
+                    apply(pipeline, "a", 1, "JKL")
+                    apply(pipeline, "a", 1, "MN")
+                for due in islice(iter(partial(backlog.next, 0), None), None if restart else 1):
+                    written += deliver(pipeline, "b", due.keys)
+                    backlog.commit()
+        assert sorted(written) == list("JKLMN")
+
+
+@given(data=st.data())
+def test_a_damaged_row_is_refused_or_read_but_never_crashes(data):
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY))
+        for version in (1, 2):
+            apply(pipeline, "a", version, "K")
+            deliver(pipeline, "b", "K")
+            apply(pipeline, "b", 1, "K", own=True)
+        register = node.lwwregister("~hub/e/item/m/K")
+        row = bytearray(register.value)
+        row[data.draw(st.integers(2, len(row) - 1))] = data.draw(st.integers(0, 255))
+        register.set(bytes(row[: data.draw(st.sampled_from([len(row), len(row) // 2, len(row) - 1]))]))
+        try:
+            apply(pipeline, "a", 3, "K")
+        except (ValueError, TypeError, LookupError, ArithmeticError, AssertionError):
+            assert node.get("item:K") == {"x": 2}

@@ -2,35 +2,23 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator
-from dataclasses import dataclass, field
-from itertools import chain
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from crdtsync import errors
 from crdtsync.hub.commit.followers import Follower
-from crdtsync.hub.commit.rows import PackedRows, RecordRows, changed_rows, pack_rows
+from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
 
 if TYPE_CHECKING:
-    from crdtsync import Map
+    from crdtsync import Consumer, Map
 
-BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last record and the change log come on top
+BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
 POSTS_PER_BATCH = 200
-ROW_OVERHEAD = 400  # a generous estimate for a row's key and metadata
-FIELD_OVERHEAD = 100  # the same for a field of a map
 # What `commit` raises if the store cannot hold one of the records.
 REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
-
-
-@dataclass
-class _Batch:
-    rows: PackedRows = field(default_factory=dict)  # other than the records'
-    records: dict[str, list[RecordRows]] = field(default_factory=lambda: defaultdict(list))  # by entity
-    size: int = 0
 
 
 class Committer:
@@ -57,63 +45,65 @@ class Committer:
 
     def commit(self, work: Work, *, merging: bool = False) -> None:
         """Write everything else.  Raises one of REFUSED, possibly after some batches were written."""
-        for batch in _batches(work, merging):
-            for entity, records in batch.records.items():
-                keys = {record.key for record in records}
-                if changes := [change for change in work.entities[entity].changes if change.key in keys]:
-                    batch.rows.update(self._change_log.rows_to_append(entity, changes))
-            self._write(batch)
-
-    def _write(self, batch: _Batch) -> None:
-        bucket = self._store.bucket
         followers = list(self.followers.values())
-        idle = [each.consumer for each in followers if not each.needs(batch.records.get(each.entity, ()))]
-        with bucket.batch(ignored_by=idle):
-            self._set_rows(batch.rows)
-            for entity, records in batch.records.items():
-                for record in records:
-                    self._set_rows(record.rows)
-                    if record.delete:
-                        bucket.delete(f"{entity}:{record.key}", "map")
-                    if record.updates:
-                        _update_map(bucket.map(f"{entity}:{record.key}"), record.updates)
+        untold = [follower for follower in followers if not follower.hand_over(work)]
+        try:
+            for parts in _batches(parts_of(work, merging=merging)):
+                entities = {part.entity for part in parts}
+                expanded = {part.entity for part in parts if part.expanded}
+                idle = [
+                    follower.consumer
+                    for follower in followers
+                    if follower.entity not in (entities if follower in untold else expanded)
+                ]
+                self._write([*parts, self._logged_changes(work, parts)], idle)
+        finally:
+            for follower in followers:
+                if follower.entity in work.entities:
+                    follower.committed.set()
+
+    def _logged_changes(self, work: Work, parts: list[Part]) -> Part:
+        """The change log's rows for the records of a batch."""
+        rows: PackedRows = {}
+        for entity, records in work.entities.items():
+            keys = {key for part in parts if part.entity == entity for key in part.keys} if records.changes else ()
+            if changes := [change for change in records.changes if change.key in keys]:
+                rows.update(self._change_log.rows_to_append(entity, changes))
+        return Part(rows)
+
+    def _write(self, parts: list[Part], ignored_by: list[Consumer]) -> None:
+        bucket = self._store.bucket
+        with bucket.batch(ignored_by=ignored_by):
+            for part in parts:
+                self._set_rows(part.rows)
+                if part.delete:
+                    bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
+                for key, values in part.updates.items():
+                    _update_map(bucket.map(f"{part.entity}:{key}"), values)
 
     def _set_rows(self, rows: PackedRows) -> None:
-        register = self._store.bucket.lwwregister
+        bucket = self._store.bucket
+        if len(rows) > 2 and None not in rows.values():
+            bucket.set_many(list(rows), list(rows.values()))
+            return
         for key, packed in rows.items():
             if packed is None:
-                register(key).clear()
+                bucket.lwwregister(key).clear()
             else:
-                register(key).set(packed)
+                bucket.lwwregister(key).set(packed)
 
 
-def _batches(work: Work, merging: bool) -> Iterator[_Batch]:
-    """The early rows, then the records, then the late rows."""
-    batch = _Batch()
-    records = (changed_rows(each, merging=merging) for each in work.entities.values())
-    parts: Iterator[RecordRows | tuple[str, bytes | None]]
-    parts = chain(pack_rows(work.early).items(), *records, pack_rows(work.late).items())
+def _batches(parts: Iterable[Part]) -> Iterator[list[Part]]:
+    batch: list[Part] = []
+    size = 0
     for part in parts:
-        if isinstance(part, RecordRows):
-            batch.records[part.entity].append(part)
-            batch.size += _estimated_size(part)
-        else:
-            key, packed = part
-            batch.rows[key] = packed
-            batch.size += ROW_OVERHEAD + len(packed or b"")
-        if batch.size > BATCH_BYTES:
+        batch.append(part)
+        size += part.size()
+        if size > BATCH_BYTES:
             yield batch
-            batch = _Batch()
-    if batch.size:
+            batch, size = [], 0
+    if batch:
         yield batch
-
-
-def _estimated_size(record: RecordRows) -> int:
-    """The values in its rows may also go into its map and into the change log."""
-    size = ROW_OVERHEAD + FIELD_OVERHEAD * len(record.updates)
-    for packed in record.rows.values():
-        size += ROW_OVERHEAD if packed is None else 3 * len(packed)
-    return size
 
 
 def _update_map(target: Map, values: dict[str, Any]) -> None:

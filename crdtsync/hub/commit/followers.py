@@ -1,39 +1,38 @@
-"""This node's own readers of the change feed, and the batches that they need not read back."""
+"""This node's own readers of the change feed, which need not read back a batch of settled records.
+
+A settled record's map gets every value that changes, so only another write can make the two differ.  And the compiled
+shortcuts know which two-way flows have something to write, so those are handed the keys.  All this is kept in memory:
+a consumer that is opened again reads those batches after all.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import threading
+from collections import deque
 from typing import TYPE_CHECKING
 
-from msgspec import Struct
-
-from crdtsync.hub.commit.rows import RecordRows
-from crdtsync.hub.records.settled import UNDER_WAY
+from crdtsync.hub.records.work import Work
 
 if TYPE_CHECKING:
     from crdtsync import Consumer
 
 
-class Follower(Struct):
+class Follower:
     """A consumer of one entity: that of a two-way flow, or the one that looks for edits by services."""
 
-    consumer: Consumer
-    entity: str
-    link: str = ""  # of the two-way flow
+    def __init__(self, consumer: Consumer, entity: str, link: str = "", handed_max: int = 0) -> None:
+        """`link` is the two-way flow's."""
+        self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
+        self.handed: deque[str] = deque()  # deliver these before committing the consumer
+        self.committed = threading.Event()  # set after each unit of work on the entity
 
-    def needs(self, records: Sequence[RecordRows]) -> bool:
-        """Whether a batch with these records of its entity may give it something to do."""
-        for record in records:
-            if record.settled is None:
-                return True
-            if not self.link:
-                # A settled record's map gets every value that changes, so only another write can make the two differ.
-                # A full merge leaves out the values that the map had when it was read, so its result is checked.
-                continue
-            link = record.settled.link(self.link)
-            if link is None:
-                return True
-            may_differ = link.differs or link.lacks or link.pending
-            if may_differ and link.copy not in UNDER_WAY and link.outdated(record.settled.values):
-                return True
-        return False
+    def hand_over(self, work: Work) -> bool:
+        """Add the settled records that are due to `handed`.  Returns False if there is no room for them."""
+        records = work.entities.get(self.entity)
+        if not self._link or records is None or records.settled is None:
+            return True
+        due = records.settled.due[self._link]
+        if due and len(self.handed) + len(due) > self._handed_max:
+            return False
+        self.handed.extend(due)
+        return True

@@ -1,4 +1,4 @@
-"""Turns the changed records of a unit of work into rows, in the settled form if they fit."""
+"""Turns a unit of work into rows.  A record that has changed is settled if it fits that form."""
 
 from __future__ import annotations
 
@@ -10,41 +10,70 @@ from msgspec import Struct
 from crdtsync.hub import codec
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.record import Record
-from crdtsync.hub.records.settled import Settled
 from crdtsync.hub.records.settling import settle
-from crdtsync.hub.records.work import EntityWork
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.state import ROW_BYTES_MAX
 
 PackedRows = dict[str, bytes | None]  # by key; None deletes a row
 NO_LINK = Link()
+ROW_OVERHEAD = 400  # bytes; a generous estimate for a row's key and metadata
+FIELD_OVERHEAD = 100  # the same for a field of a map
+SETTLED_AT_ONCE = 100  # records in a part
+PART_BYTES = 1 << 20
 
 
-class RecordRows(Struct, gc=False):
-    """All that changes in the store for one record."""
+class Part(Struct):
+    """Changes that go into one batch: all of one expanded record, all of some settled ones, or another row."""
 
-    entity: str
-    key: str
     rows: PackedRows
-    updates: dict[str, Any]  # for its map
-    delete: bool = False  # its map, before any updates
-    settled: Settled | None = None  # its state, if it was settled all through the page
+    entity: str = ""
+    keys: list[str] = []  # of its records
+    updates: dict[str, dict[str, Any]] = {}  # by key, for their maps
+    delete: bool = False  # the record's map, before any updates
+    expanded: bool = False
+
+    def size(self) -> int:
+        """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
+        values = sum(map(len, filter(None, self.rows.values())))
+        fields = sum(map(len, self.updates.values()))
+        return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
 
 
-def pack_rows(rows: Mapping[str, Any]) -> PackedRows:
+def parts_of(work: Work, *, merging: bool) -> Iterator[Part]:
+    """In the order in which to write them.  `merging`: this node merges, so it writes the records' own rows."""
+    yield from (Part({key: packed}) for key, packed in _packed(work.early).items())
+    for records in work.entities.values():
+        if records.settled is not None and (changed := records.settled.changed):
+            yield from _settled_parts(records, list(changed), changed)
+        for record in records.expanded.values():
+            if (part := _expanded_part(records, record, merging)) is not None:
+                yield part
+    yield from (Part({key: packed}) for key, packed in _packed(work.late).items())
+
+
+def _packed(rows: Mapping[str, Any]) -> PackedRows:
     return {key: None if value is None else codec.pack(value) for key, value in rows.items()}
 
 
-def changed_rows(records: EntityWork, *, merging: bool) -> Iterator[RecordRows]:
-    """`merging`: this node merges, so it is the one that writes the records' own rows."""
-    for key, settled in records.settled.items():
-        if settled.changed:
-            rows: PackedRows = {records.prefix + key: settled.state.pack()}
-            yield RecordRows(records.entity, key, rows, settled.updates, False, settled.state)
-    for key, record in records.expanded.items():
-        rows = pack_rows(record.rows) | (_settled_rows(records, record) or _expanded_rows(records, record, merging))
-        updates = record.updates if record.delete else record.unwritten | record.updates
-        if rows or updates or record.delete:
-            yield RecordRows(records.entity, key, rows, updates, record.delete)
+def _settled_parts(
+    records: EntityWork, keys: list[str], updates: Mapping[str, dict[str, Any] | None]
+) -> Iterator[Part]:
+    for start in range(0, len(keys), SETTLED_AT_ONCE):
+        some = keys[start : start + SETTLED_AT_ONCE]
+        rows = {records.prefix + key: records.rows[key] for key in some}
+        part = Part(rows, records.entity, some, {key: values for key in some if (values := updates[key])})
+        if len(some) == 1 or part.size() <= PART_BYTES:
+            yield part
+        else:
+            yield from (one for key in some for one in _settled_parts(records, [key], updates))
+
+
+def _expanded_part(records: EntityWork, record: Record, merging: bool) -> Part | None:
+    rows = _packed(record.rows) | (_settled_rows(records, record) or _expanded_rows(records, record, merging))
+    updates = record.updates if record.delete else record.unwritten | record.updates
+    if not (rows or updates or record.delete):
+        return None
+    return Part(rows, records.entity, [record.key], {record.key: updates} if updates else {}, record.delete, True)
 
 
 def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:

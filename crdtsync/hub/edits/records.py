@@ -7,7 +7,7 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits import aliases
-from crdtsync.hub.edits.settled import SettledReader
+from crdtsync.hub.edits.settled import SettledFlow
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
@@ -26,13 +26,11 @@ class RecordReader:
     def __init__(self, route: Route, validator: Validator) -> None:
         self._route, self._flow, self._validator = route, route.flow, validator
         self._fields = route.mapper.fields
-        self._settled = SettledReader(route, validator)
+        self.settled = SettledFlow(route, validator)
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Raises Invalid, and has then changed no link."""
-        if (outcome := self._settled.take(work, reading)) is not None:
-            return Finding(reading, outcome, [f"{self._flow.entity}:{reading.key}"])
         arrival, event = reading.arrival, reading.arrival.event
         keys, replaced_keys = self._keys(work, reading)
         records = [record for key in keys if not (record := work.record(self._flow.entity, key)).merged.erased]

@@ -1,154 +1,69 @@
-"""Finds the edits of a settled record without expanding it.
+"""Connects a flow to the compiled routine that finds and merges the edits of a settled record in one step.
 
-It takes complete snapshots that arrive in order: a new record, an echo of the hub's write, and edits that win without a
-conflict.  For anything else it returns None and has changed nothing, and `records.py` takes over.
-tests/hub/test_settled.py checks that both give the same results.
+The routine, in native/hub_settled_edits.pxi, takes the ordinary cases without expanding the record.  It gives the same
+results as `records.py` and the merge stage, which take whatever it leaves.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
+from crdtsync.hub import compiled
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.edit import IGNORED, NEVER, Edit, first_time, next_edit
+from crdtsync.hub.links.edit import IGNORED
+from crdtsync.hub.logs.change_log import Change
 from crdtsync.hub.mapping.validation import Validator
-from crdtsync.hub.merge import settled as merge
-from crdtsync.hub.pages import Arrival, Invalid, Outcome, Reading
-from crdtsync.hub.records.record import SettledRecord
-from crdtsync.hub.records.settled import UNDER_WAY, Copy, Settled, SettledLink
-from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.merge.policies import is_plain
+from crdtsync.hub.pages import Finding, Invalid, Reading
+from crdtsync.hub.records.merged import next_version
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.tracing import context
 
-Values = dict[str, Any]
+Shortcut = Callable[[Reading], Finding | None]  # None: the reading is left to the flow's reader
 
 
-class SettledReader:
-    """Reads the settled records of one flow."""
+class SettledFlow:
+    """What the routine needs to know of a flow."""
+
+    finding_type, change_type = Finding, Change
 
     def __init__(self, route: Route, validator: Validator) -> None:
-        flow = route.flow
-        self._entity, self._system, self._link_name = flow.entity, flow.system, flow.link
-        self._fields, self._validator = route.mapper.fields, validator
-        self._two_way = route.two_way
-        self._usable = not (flow.dry_run or route.rules.history)
-        self._ranked = {name for name, field in flow.fields.items() if field.merge == "rank"}
+        flow, fields = route.flow, route.mapper.fields
+        self.entity, self.system, self.link = flow.entity, flow.system, flow.link
+        self.seal = fields.seal if fields.personal else None
+        self.ranked = frozenset(name for name, field in flow.fields.items() if field.merge == "rank")
         # The fields whose change takes more than noting an edit and publishing its value.
-        self._special = {name for name, field in flow.fields.items() if not merge.is_plain(field)}
-        self._special |= {name for name, policy in route.rules.policies.items() if policy == IGNORED}
+        self.special = frozenset(name for name, field in flow.fields.items() if not is_plain(field)) | frozenset(
+            name for name, policy in route.rules.policies.items() if policy == IGNORED
+        )
+        self._route, self._validator = route, validator
+        self._has_rivals = route.two_way
 
-    def take(self, work: Work, reading: Reading) -> Outcome | None:
-        key, arrival = reading.key, reading.arrival
-        if not self._usable or key is None or not reading.values or reading.old_key or arrival.event.aliases:
+    def shortcut(self, work: Work) -> Shortcut | None:
+        """For one page, whose records and maps are loaded.  None if the flow's records are not settled."""
+        records = work.entity(self.entity)
+        if records.settled is None or self._route.flow.dry_run:
             return None
-        records, values = work.entity(self._entity), self._fields.seal(key, reading.values)
-        if arrival.trace and context.sampled(arrival.trace) and (self._two_way or len(records.layout.links) > 1):
-            return None  # its trace shows the merge as a span
-        record = records.settled_record(key)
-        if record is None:
-            may_create = records.may_create_settled(key) and self._is_valid(work, {}, reading.values)
-            return self._create(records, key, values, arrival) if may_create else None
-        link = record.state.link(self._link_name)
-        if link is None or arrival.version < link.version:
-            return None
-        if arrival.event.own and (link.copy is not Copy.NONE or link.seen):
-            return self._take_echo(record, link, values, arrival)
-        if self._validator.needed and not self._is_valid(work, link.differs | record.state.values, reading.values):
-            return None
-        return self._take_edits(records, record, link, values, arrival)
+        self._has_rivals = self._route.two_way or len(records.layout.links) > 1
+        is_valid = partial(self._is_valid, work) if self._validator.needed else None
+        reader = compiled.native.SettledReader(
+            records.settled, self, records.maps, records.changes, is_valid, next_version(0)
+        )
+        return reader.take
 
-    def _is_valid(self, work: Work, present: Values, values: Values) -> bool:
+    def _is_valid(self, work: Work, values: dict[str, Any]) -> bool:
+        """`values` are all that the record has."""
         try:
-            if self._validator.needed:
-                self._validator.check(self._fields.unseal(present) | values, values, work.exists)
-        except (Invalid, ValueError):
+            self._validator.check(dict(values), values, work.exists)
+        except Invalid:
             return False
         return True
 
-    def _create(self, records: EntityWork, key: str, values: Values, arrival: Arrival) -> Outcome | None:
-        if not self._special.isdisjoint(values) or records.map_of(key):
-            return None
-        created = first_time(True, arrival.time, baseline=arrival.origin.baseline)
-        link = SettledLink(self._link_name, arrival.version, arrival.origin.received, arrival.event.ref, created)
-        merge.create(records, key, values, link, arrival, self._system)
-        return "applied"
+    def shows_merge(self, trace: str) -> bool:
+        """Whether an event's trace has a span for the merge, which takes an expanded record."""
+        return self._has_rivals and context.sampled(trace)
 
-    def _take_edits(
-        self, records: EntityWork, record: SettledRecord, link: SettledLink, values: Values, arrival: Arrival
-    ) -> Outcome | None:
-        state = record.state
-        known = link.known(state.values)
-        if link.pending or link.copy in UNDER_WAY or values.keys() != known.keys():
-            return None
-        changed = [name for name, value in values.items() if known[name] != value]
-        if not changed:
-            if arrival.version != link.version:
-                _note_arrival(record, link, arrival)
-            return "unchanged"
-        if not self._may_edit(records, record, changed):
-            return None
-        edits: dict[str, Edit] = {}
-        for name in changed:
-            state.make_explicit(name)
-            previous, seen = link.edits.get(name), link.seen.get(name, NEVER)
-            edits[name] = next_edit(None, previous, known[name], values[name], arrival.time, seen)
-            if not merge.wins_uncontested(state, link, name, edits[name], ranked=name in self._ranked):
-                return None
-        _note_arrival(record, link, arrival)
-        merge.update(records, record, link, edits, arrival, self._system)
-        return "applied"
-
-    def _may_edit(self, records: EntityWork, record: SettledRecord, names: list[str]) -> bool:
-        state = record.state
-        for name in names:
-            if name in self._special or name not in state.values:
-                return False
-        for link in state.links:
-            if link.copy in UNDER_WAY:
-                return False
-        # Where the map differs from the record, a service has edited it.  One with updates was compared on this page.
-        return bool(record.updates) or records.map_of(record.key) == state.values
-
-    def _take_echo(self, record: SettledRecord, link: SettledLink, values: Values, arrival: Arrival) -> Outcome | None:
-        if link.copy in UNDER_WAY:
-            taken = _take_echo_of_creation(record.state, link, values)
-        else:
-            taken = _take_echo_of_update(record.state, link, values, arrival)
-        if not taken:
-            return None
-        _note_arrival(record, link, arrival)
-        return "unchanged"
-
-
-def _take_echo_of_creation(state: Settled, link: SettledLink, values: Values) -> bool:
-    if link.copy is Copy.ECHOED or values != state.values:
-        return False
-    if link.copy is Copy.ANSWERED:
-        state.finish_copy(link)
-    else:
-        link.copy = Copy.ECHOED
-    return True
-
-
-def _take_echo_of_update(state: Settled, link: SettledLink, values: Values, arrival: Arrival) -> bool:
-    known = link.known(state.values)
-    if values.keys() != known.keys() or arrival.version == link.version:
-        return False
-    changed = {name: value for name, value in values.items() if known[name] != value}
-    for name in changed:
-        if not state.has_written(link, name):  # the system has computed it, which is an edit
-            return False
-    for name, pending in link.pending.items():
-        if name not in changed or changed[name] != pending.value:
-            return False
-    for name, value in changed.items():
-        link.note_value(name, value, state.values)
-    for name, pending in link.pending.items():
-        link.seen[name] = pending.time
-    link.pending.clear()
-    return True
-
-
-def _note_arrival(record: SettledRecord, link: SettledLink, arrival: Arrival) -> None:
-    link.version, link.synced, record.changed = arrival.version, arrival.origin.received, True
-    if arrival.event.ref is not None:
-        link.ref = arrival.event.ref
+    def extend_traces(self, marks: list[list[Any]], version: int, trace: str) -> list[context.TraceMark]:
+        return context.extended([context.TraceMark(*mark) for mark in marks], version, [trace])

@@ -6,6 +6,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Sequence
+from operator import is_
 
 import xxhash
 
@@ -31,16 +32,14 @@ class Reporter:
 
     def summarise(self, arrivals: Sequence[Arrival], findings: list[Finding]) -> list[Summary]:
         """One for each arrival.  The findings are in the order of the arrivals."""
+        if len(findings) == len(arrivals) and all(map(is_, [each.reading.arrival for each in findings], arrivals)):
+            return [Summary(each.reading.arrival, [each], each.outcome, each.records) for each in findings]
         summaries, end = [], 0
         for arrival in arrivals:
             start = end
             while end < len(findings) and findings[end].reading.arrival is arrival:
                 end += 1
-            if end - start == 1:
-                finding = findings[start]
-                summaries.append(Summary(arrival, [finding], finding.outcome, finding.records))
-            else:
-                summaries.append(_summary(arrival, findings[start:end]))
+            summaries.append(_summary(arrival, findings[start:end]))
         return summaries
 
     def log(self, origin: Origin, summaries: Sequence[Summary]) -> None:
@@ -95,7 +94,6 @@ class Reporter:
 
 
 def _summary(arrival: Arrival, findings: list[Finding]) -> Summary:
-    """Of an event that several flows take, or none."""
     outcome: Outcome
     if findings:
         outcome = min((finding.outcome for finding in findings), key=PRECEDENCE.index)

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from decimal import Decimal
 from typing import Any
 
-from crdtsync.hub import codec
+from crdtsync.hub import codec, compiled
 from crdtsync.hub.mapping.values import SIMPLE, converter, plain
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pii import Cipher
@@ -25,10 +24,10 @@ class Fields:
 
     def convert(self, values: dict[str, Any]) -> dict[str, Any]:
         """Convert in place.  Raises Invalid."""
-        typed = self._typed
+        if compiled.AVAILABLE and not self._typed and compiled.native.is_plain_record(values, RECORD_BYTES_MAX):
+            return values
         for name, value in values.items():
-            kind = type(value)
-            if name not in typed and (kind in SIMPLE or (kind is Decimal and value.is_finite())):
+            if name not in self._typed and type(value) in SIMPLE:
                 continue
             try:
                 values[name] = self.converters.get(name, plain)(value)

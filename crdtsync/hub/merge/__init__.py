@@ -4,8 +4,7 @@ One node at a time merges, so nodes never fight over a field.
 
 | module          | job                                                                  |
 |-----------------|----------------------------------------------------------------------|
-| `merger`        | merges an expanded record                                            |
-| `settled`       | merges edits that win without a conflict into a settled record       |
+| `merger`        | merges one record                                                    |
 | `candidates`    | the edits that compete for a field                                   |
 | `policies`      | which of them wins                                                   |
 | `conflicts`     | the conflict log, and the conflicts that wait for a person           |

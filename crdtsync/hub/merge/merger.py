@@ -13,10 +13,9 @@ from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.ledgers import Ledgers
-from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree
+from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain
 from crdtsync.hub.merge.publishing import publish
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable
-from crdtsync.hub.merge.settled import is_plain
 from crdtsync.hub.records.merged import Decision, Winner
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work

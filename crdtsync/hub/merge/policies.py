@@ -26,6 +26,11 @@ class Candidate(NamedTuple):
 Policy = Callable[[list[Candidate]], Candidate]
 
 
+def is_plain(field: Field) -> bool:
+    """Whether a field with only one edit simply has that edit's value."""
+    return field.merge in ("lww", "rank") and field.review_above is None
+
+
 class Policies:
     """The policy of each field of an entity.  A field that is not listed has the default."""
 

@@ -6,7 +6,7 @@
 | `backlog`         | which records are due                                                        |
 | `one_way`         | plans and confirms for a system that is only written to: whole records       |
 | `two_way`         | plans and confirms for a system that is also read: the fields that differ    |
-| `two_way_settled` | the same for a settled record, without expanding it                          |
+| `settled`         | a compiled shortcut for settled records                                      |
 | `items`           | builds a write in the system's shape                                         |
 | `writer`          | calls the connector, at the flow's rate                                      |
 | `failures`        | the dead letters of writes that were rejected                                |

@@ -25,6 +25,7 @@ from crdtsync.hub.records.stored import read_version
 
 log = logging.getLogger("crdtsync.hub")
 
+HANDED_MAX = 50_000  # keys that wait in memory for a two-way flow; beyond that it reads the feed
 SKIPPED_MAX = 20_000  # changes that one batch passes over because their records have changed again
 
 
@@ -106,27 +107,46 @@ class RowReader:
 
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         flow, store = route.flow, pipeline.state
-        self._followers, self._name, self._size = pipeline.committer.followers, consumer_name(route), flow.batch_size
+        self._pipeline, self._flow, self._name = pipeline, flow, consumer_name(route)
         self._prefixes = [state.merged_prefix(flow.entity), *([route.links] if route.two_way else [])]
         prefix = state.entity_prefix(flow.entity) if route.two_way else state.merged_prefix(flow.entity)
-        self._consumer = store.node.consumer(self._name, prefix, bucket=store.name, values=False, batch_size=self._size)
+        consumer = store.node.consumer(self._name, prefix, bucket=store.name, values=False, batch_size=flow.batch_size)
+        self._follower = Follower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX)
+        self._keys: deque[str] = deque()  # that are due before the consumer's position
+        self._more = False  # the consumer's last batch was full
         if route.two_way:
-            self._followers[self._name] = Follower(self._consumer, flow.entity, flow.link)
+            pipeline.committer.followers[self._name] = self._follower
 
     def next(self, timeout: float) -> Due | None:
-        batch = self._consumer.next(timeout=timeout)
-        if batch is None:
+        if not self._keys and not self._read(timeout):
             return None
+        keys = [self._keys.popleft() for _ in range(min(len(self._keys), self._flow.batch_size))]
+        return Due(keys, self._more or bool(self._keys or self._follower.handed))
+
+    def _read(self, timeout: float) -> bool:
+        """Take a batch of the consumer, then the keys that were handed over in place of the batches that it ignores."""
+        follower = self._follower
+        follower.committed.clear()
+        is_local = self._name in self._pipeline.committer.followers and self._pipeline.layouts[follower.entity].settles
+        batch = follower.consumer.next(timeout=0 if is_local else timeout)
+        if batch is None and is_local and follower.committed.wait(timeout):  # an ignored batch wakes no consumer
+            batch = follower.consumer.next(timeout=0)
+        if batch is None:
+            return False
         names = [change.key for change in batch]
         keys = [name[len(prefix) :] for prefix in self._prefixes for name in names if name.startswith(prefix)]
-        return Due(list(dict.fromkeys(keys)), len(batch) >= self._size)
+        keys += [follower.handed.popleft() for _ in range(len(follower.handed))]
+        self._keys.extend(dict.fromkeys(keys))
+        self._more = len(batch) >= self._flow.batch_size
+        return True
 
     def commit(self) -> None:
-        self._consumer.commit()
+        if not self._keys:
+            self._follower.consumer.commit()
 
     def close(self) -> None:
-        self._followers.pop(self._name, None)
-        self._consumer.close()
+        self._pipeline.committer.followers.pop(self._name, None)
+        self._follower.consumer.close()
 
 
 class FellBehind(Exception):

@@ -15,7 +15,7 @@ from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import item_for_intent
-from crdtsync.hub.outbound.two_way_settled import SettledTwoWay
+from crdtsync.hub.outbound.settled import SettledFlow
 from crdtsync.hub.pages import Invalid, Item, Plan
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Merged
@@ -27,7 +27,7 @@ class TwoWay:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
-        self._settled = SettledTwoWay(route)
+        self._settled = SettledFlow(route)
         self.failures = Failures(pipeline, route)
 
     # -- plan
@@ -137,20 +137,15 @@ class TwoWay:
         now = time.time()
         with self._pipeline.work() as work:
             records = work.entity(self._flow.entity)
-            records.load(item.write.key for item in items)
-            for item, result in zip(items, results, strict=True):
-                event = result.event
-                when = now if event is None or event.time is None else min(event.time, now)
-                after = None if result.status == "retry" else self._snapshot(item.write.key, event)
-                if self._settled.confirm(records, item, result, after, when):
+            records.load([item.write.key for item in items])
+            taken = self._settled.confirm(records, items, results, now)
+            for item, result, is_taken in zip(items, results, taken, strict=True):
+                if not is_taken:
+                    self._confirm(work, item, result, now, attempts[item.write.key])
+                elif self.failures.any:
                     self.failures.note(work, item, result, 0)
-                else:
-                    self._confirm(work, item, result, after, when, attempts[item.write.key])
 
-    def _confirm(
-        self, work: Work, item: Item, result: Result, after: Snapshot | None, when: float, attempts: int
-    ) -> None:
-        """`after` is the record as the system has returned it, at the time `when`."""
+    def _confirm(self, work: Work, item: Item, result: Result, now: float, attempts: int) -> None:
         assert item.intent is not None
         route, event = self._route, result.event
         record = work.record(self._flow.entity, item.write.key)
@@ -161,6 +156,8 @@ class TwoWay:
         link.refused = self._refused(record, link, item.intent, result)
         if result.status != "ok" or not link.refused:
             self.failures.note(work, item, result, attempts)
+        after = self._snapshot(record.key, event)
+        when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or item.intent, result.status == "ok"
         self._store_link(record, link.answered(route.rules, intent, after, version, when, applied=applied))

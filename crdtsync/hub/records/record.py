@@ -12,18 +12,7 @@ from crdtsync.hub.links.edit import Rules
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.pages import Arrival
 from crdtsync.hub.records.merged import Merged
-from crdtsync.hub.records.settled import Settled
 from crdtsync.hub.tracing.context import HISTORY_MAX
-
-
-class SettledRecord(Struct, gc=False):
-    """A record in its settled form."""
-
-    entity: str
-    key: str
-    state: Settled
-    changed: bool = False  # `state` has to be stored
-    updates: dict[str, Any] = {}  # for its map
 
 
 class Cause(Struct):

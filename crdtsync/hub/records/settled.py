@@ -2,9 +2,10 @@
 
 A field is *original* until it is edited, and then needs no state.  Its value is from the first link, and is as old as
 the record.  A link whose system created the record has an edit of that value, and one whose system got the record from
-the hub has seen it.  `make_explicit` spells this out before a field changes.
+the hub has seen it.  Before a field changes, this is spelled out in each link.
 
-The structs are stored as lists of their fields, so only append.
+The structs are stored as lists of their fields.  native/hub_settled_row.pxi reads and writes the same row, and only it
+stores the states of a write in flight.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Any
 from msgspec import Struct
 
 from crdtsync.hub import codec
-from crdtsync.hub.links.edit import BLANK, NEVER, UNKNOWN, Edit, Time, Version
+from crdtsync.hub.links.edit import BLANK, Edit, Time, Version
 from crdtsync.hub.records.merged import ConflictMark, Published
 from crdtsync.hub.tracing.context import TraceMark
 
@@ -31,9 +32,6 @@ class Copy(IntEnum):
     ANSWERED = 2
     ECHOED = 3
     DONE = 4
-
-
-UNDER_WAY = frozenset({Copy.SENT, Copy.ANSWERED, Copy.ECHOED})
 
 
 class Pending(Struct, array_like=True, gc=False):
@@ -64,34 +62,12 @@ class SettledLink(Struct, array_like=True, gc=False):
             return values
         return {name: value for name, value in values.items() if name not in self.lacks} | self.differs
 
-    def outdated(self, values: dict[str, Any]) -> list[str]:
-        """The record's fields that the system neither has nor is about to report.  See `Link.has`."""
-        names = []
-        for name in {**self.differs, **self.pending}:
-            present = self.pending[name].value if name in self.pending else self.differs[name]
-            if values.get(name, present) != present:
-                names.append(name)
-        return names + [name for name in self.lacks if name not in self.pending and values[name] is not None]
-
-    def note_value(self, name: str, value: Any, values: dict[str, Any]) -> None:
-        """The system now has this value in a field that it had before."""
-        if values.get(name, UNKNOWN) == value:
-            self.differs.pop(name, None)
-        else:
-            self.differs[name] = value
-
 
 class Settled(Published, gc=False):
     links: list[SettledLink] = []  # the first has created the record
     winners: dict[str, int] = {}  # for each field that is not original, the index of the link that has its value
     conflicts: dict[str, ConflictMark] = {}  # closed ones only
     traces: list[TraceMark] = []
-
-    def link(self, name: str) -> SettledLink | None:
-        for link in self.links:
-            if link.name == name:
-                return link
-        return None
 
     @property
     def created(self) -> Time:
@@ -104,33 +80,6 @@ class Settled(Published, gc=False):
         if name in self.winners:
             return self.links[self.winners[name]].edits[name].time
         return BLANK if self.values[name] is None else self.created
-
-    def has_written(self, link: SettledLink, name: str) -> bool:
-        """Whether the hub has written a field to a system."""
-        if name in link.seen:
-            return True
-        return link.copy is Copy.DONE and name in self.values and name not in self.winners and name not in link.lacks
-
-    def make_explicit(self, name: str) -> None:
-        """Give each link its own state of an original field."""
-        if name in self.winners:
-            return
-        value, time = self.values[name], self.time_of(name)
-        for link in self.links:
-            if name in link.lacks:
-                continue
-            if link.created is not None:
-                link.edits[name] = Edit(BLANK if value is None else link.created, value, None, NEVER)
-            if link.copy is Copy.DONE:
-                link.seen[name] = time
-        self.links[0].edits[name].value = None
-        self.winners[name] = 0
-
-    def finish_copy(self, link: SettledLink) -> None:
-        """The hub's creation of the record in a system has been both answered and echoed."""
-        link.copy = Copy.DONE
-        for name in self.winners:
-            link.seen[name] = self.time_of(name)
 
     def pack(self) -> bytes:
         return MARK + codec.pack(self)

@@ -168,7 +168,7 @@ def _short_link(name: str, link: Link, values: dict[str, Any]) -> SettledLink:
 
 
 def _is_original(settled: Settled, field: str) -> bool:
-    """Whether every link's state of a field is what `Settled.make_explicit` would give it."""
+    """Whether every link's state of a field follows from the record's creation."""
     value = settled.values[field]
     time = BLANK if value is None else settled.created
     for link in settled.links:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from crdtsync.hub import state
+from crdtsync.hub import codec, compiled, state
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change
 from crdtsync.hub.records import stored
-from crdtsync.hub.records.record import Record, SettledRecord
-from crdtsync.hub.records.settled import Settled
+from crdtsync.hub.records.record import Record
 from crdtsync.hub.state import LinkInfo, State
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import SettledRows
 
 
 class Layout(Struct, frozen=True):
@@ -22,6 +24,7 @@ class Layout(Struct, frozen=True):
     links: dict[str, LinkInfo]  # by prefix, all whose edits are merged
     settles: bool = False  # it may write settled rows, which hold the links too
     alone: bool = False  # no other node has a hub, so a settled record has no link rows
+    writers: frozenset[str] = frozenset()  # the names of the links that two-way flows write to
 
 
 class Post(Struct):
@@ -35,33 +38,44 @@ class Post(Struct):
 
 
 class EntityWork:
-    """The records of one entity in a unit of work.  Each is in at most one of `settled` and `expanded`."""
+    """The records of one entity in a unit of work."""
 
     def __init__(self, store: State, entity: str, layout: Layout) -> None:
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
-        self.settled: dict[str, SettledRecord] = {}
         self.expanded: dict[str, Record] = {}
         self.changes: list[Change] = []  # for the change log
         self._store = store
-        self._rows: dict[str, bytes | None] = {}  # by key
+        self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
+        self.maps: dict[str, dict[str, Any]] = {}  # by key; see `load_maps`
+        self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
+        if layout.settles and compiled.AVAILABLE:
+            self.settled = compiled.native.SettledRows(
+                codec.COMPILED, codec.unpack, self.rows, self._link_rows, self.expanded, layout.writers
+            )
 
     def load(self, keys: Iterable[str]) -> None:
         """Read the rows of many records in bulk.  Any other record is read when it is asked for."""
         rows = self._store.rows
-        new = [key for key in dict.fromkeys(keys) if key not in self._rows]
-        self._rows.update(zip(new, rows.packed(self.prefix, new), strict=True))
+        new = [key for key in dict.fromkeys(keys) if key not in self.rows]
+        self.rows.update(zip(new, rows.packed(self.prefix, new), strict=True))
         if self.layout.alone:
-            new = [key for key in new if (row := self._rows[key]) is None or not stored.is_settled(row)]
-        for prefix in self.layout.links:
+            new = [key for key in new if (row := self.rows[key]) is None or not stored.is_settled(row)]
+        for prefix in self.layout.links if new else ():
             for key, row in zip(new, rows.packed(prefix, new), strict=True):
                 if row is not None:
                     self._link_rows.setdefault(key, {})[prefix] = row
 
-    def _row(self, key: str) -> bytes | None:
-        if key not in self._rows:
+    def load_maps(self, keys: list[str]) -> None:
+        """Read the maps of many records in bulk, so that the compiled shortcut can see services' edits."""
+        if self.settled is not None:
+            self.maps.update(zip(keys, self._store.maps([f"{self.entity}:{key}" for key in keys]), strict=True))
+
+    def row(self, key: str) -> bytes | None:
+        """The record's own row, as it was read or as a compiled shortcut has left it."""
+        if key not in self.rows:
             self.load([key])
-        return self._rows[key]
+        return self.rows[key]
 
     def link_rows(self, key: str) -> Collection[str]:
         """The prefixes under which a record that was loaded has a link in the store."""
@@ -72,41 +86,19 @@ class EntityWork:
         values: dict[str, Any] = self._store.bucket.map(f"{self.entity}:{key}").value
         return values
 
-    # -- the settled form
-
     def is_stored_settled(self, key: str) -> bool:
-        row = self._row(key)
+        row = self.row(key)
         return row is not None and stored.is_settled(row)
-
-    def settled_record(self, key: str) -> SettledRecord | None:
-        """None unless the record is settled, and may stay so."""
-        record = self.settled.get(key)
-        if record is not None or not self.layout.settles or key in self.expanded:
-            return record
-        row = self._row(key)
-        if row is None or key in self._link_rows or not stored.is_settled(row):
-            return None
-        record = self.settled[key] = SettledRecord(self.entity, key, Settled.unpack(row))
-        return record
-
-    def may_create_settled(self, key: str) -> bool:
-        """Whether the hub has no trace of a record, and may store it in the settled form."""
-        if not self.layout.settles or key in self.expanded or key in self.settled:
-            return False
-        return self._row(key) is None and key not in self._link_rows
-
-    # -- the expanded form
 
     def record(self, key: str) -> Record:
         """Expand the record if it is settled.  One that the hub does not have is empty."""
         record = self.expanded.get(key)
         if record is None:
-            settled = self.settled.pop(key, None)
-            changed = settled is not None and settled.changed
-            merged, links = stored.read_record(settled.state.pack() if settled and changed else self._row(key))
+            merged, links = stored.read_record(self.row(key))
             inherited = {state.link_prefix(self.entity, name): link for name, link in links.items()}
-            record = self.expanded[key] = Record(self.entity, key, merged, inherited, merged_changed=changed)
-            record.unwritten = settled.updates if settled else {}
+            record = self.expanded[key] = Record(self.entity, key, merged, inherited)
+            if self.settled is not None and key in self.settled.changed:
+                record.merged_changed, record.unwritten = True, self.settled.changed.pop(key) or {}
         return record
 
     def link(self, record: Record, prefix: str) -> Link:
@@ -155,7 +147,7 @@ class Work:
         """Whether a record, such as `product:A-1`, is stored or was created earlier in this page."""
         entity, _, key = name.partition(":")
         if (records := self.entities.get(entity)) is not None:
-            if key in records.settled and records.settled[key].updates:
+            if records.settled is not None and records.settled.changed.get(key):
                 return True
             record = records.expanded.get(key)
             if record is not None and (record.unwritten or any(record.links[each].exists for each in record.dirty)):

@@ -1,0 +1,77 @@
+"""Connects a two-way flow to the compiled routines that plan and confirm the writes of a settled record.
+
+The routines, in native/hub_settled_writes.pxi, take the ordinary cases without expanding the record.  They give the
+same results as `two_way.py`, which takes whatever they leave.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from crdtsync.hub import compiled, state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result
+from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.outbound.items import item_for_intent
+from crdtsync.hub.pages import Invalid, Item
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import EntityWork
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import SettledWriter
+
+
+class SettledFlow:
+    """What the routines need to know of a flow."""
+
+    intent_type = Intent
+
+    def __init__(self, route: Route) -> None:
+        flow, reader = route.flow, route.reading.flow
+        self.link, self.creates = flow.link, flow.creates
+        self.select, self.sends = route.mapper.select, route.mapper.sends
+        self.item_for, self.read_published = partial(item_for_intent, route.mapper), read_published
+        self._route, self._is_dry_run = route, flow.dry_run or reader.dry_run
+        # What is written and what is read have the same shape.
+        self._is_symmetric = reader is flow and not (flow.transform or flow.transform_out)
+
+    def _writer(self, records: EntityWork) -> SettledWriter | None:
+        if records.settled is None or self._is_dry_run:
+            return None
+        return compiled.native.SettledWriter(records.settled, self)
+
+    def plan(self, records: EntityWork, keys: Sequence[str], items: list[Item]) -> Sequence[str]:
+        """Add the writes of settled records to `items`.  Returns the keys that it leaves."""
+        if (writer := self._writer(records)) is None:
+            return keys
+        batch_id = state.unique_id()
+        return [key for number, key in enumerate(keys) if not writer.plan(key, f"{batch_id}{number}", items)]
+
+    def confirm(self, records: EntityWork, items: list[Item], results: list[Result], now: float) -> list[bool]:
+        """Note the results of settled records.  Returns for each item whether it was taken."""
+        if (writer := self._writer(records)) is None:
+            return [False] * len(items)
+        return [
+            result.status == "ok" and self._confirm(writer, item, result, now)
+            for item, result in zip(items, results, strict=True)
+        ]
+
+    def _confirm(self, writer: SettledWriter, item: Item, result: Result, now: float) -> bool:
+        event = result.event
+        if event is None:
+            return writer.confirm(item, None, now)
+        if event.deleted or event.aliases:
+            return False
+        if not (self._is_symmetric and item.write.changed.items() <= event.data.items()):
+            try:
+                values = self._route.reading.read(event.data)
+            except Invalid:
+                return False
+            if (
+                values is None
+                or not item.values.items() <= self._route.mapper.fields.seal(item.write.key, values).items()
+            ):
+                return False  # the system has its own form of a value
+        return writer.confirm(item, event.ref, now if event.time is None else min(event.time, now))

@@ -1,0 +1,257 @@
+# Finds and merges the edits of a settled record without expanding it. The reference is `edits.records.RecordReader`
+# with `merge.merger.Merger`, and tests/hub/test_settled.py compares the two.
+#
+# It takes complete snapshots that arrive in order: a new record, an echo of the hub's write, and edits that win without
+# a conflict. For anything else it returns None and has changed nothing.
+
+
+@cython.final
+cdef class SettledReader:
+    """Reads one flow's records of one page. `flow` is an `edits.settled.SettledFlow`."""
+
+    cdef SettledRows records
+    cdef Row row
+    cdef object flow, finding_type, change_type, seal, is_valid, prefix, system
+    cdef bytes link_name, store_name
+    cdef frozenset special, ranked
+    cdef dict maps
+    cdef list changes
+    cdef int64_t version_min
+
+    def __cinit__(self, SettledRows records not None, flow, dict maps not None, list changes not None, is_valid,
+                  int64_t version_min):
+        self.records, self.row, self.flow = records, records.row, flow
+        self.maps, self.changes, self.is_valid, self.version_min = maps, changes, is_valid, version_min
+        self.finding_type, self.change_type, self.seal = flow.finding_type, flow.change_type, flow.seal
+        self.prefix, self.system, self.special, self.ranked = flow.entity + ":", flow.system, flow.special, flow.ranked
+        self.link_name, self.store_name = self.row.codec.pack(flow.link), self.row.codec.pack("store")
+
+    def take(self, reading):
+        """Return the finding, or None."""
+        key, values, arrival = reading.key, reading.values, reading.arrival
+        event = arrival.event
+        if key is None or not values or reading.old_key or event.aliases:
+            return None
+        if arrival.trace and self.flow.shows_merge(arrival.trace):
+            return None
+        sealed = values if self.seal is None else self.seal(key, values)
+        if type(sealed) is not dict:
+            return None
+        if self.records.is_absent(key):
+            outcome = self.create(key, sealed, reading) if self.validates(values) else None
+        else:
+            outcome = self.update(key, sealed, reading) if self.records.load(key) else None
+        return None if outcome is None else self.finding_type(reading, outcome, [self.prefix + key])
+
+    cdef bint validates(self, values) except -1:
+        return self.is_valid is None or self.is_valid(values)
+
+    cdef object create(self, key, dict values, reading):
+        cdef Row row = self.row
+        cdef Link* link
+        arrival = reading.arrival
+        if self.maps.get(key) != {} or not self.special.isdisjoint(values) or not row.begin(values):
+            return None
+        link = &row.links[row.add_link(span_of(self.link_name))]
+        link.has_created, link.created = True, INITIAL
+        if not (arrival.origin.baseline or as_time(arrival.time, &link.created)) or not self.note(link, arrival):
+            return None
+        self.publish(key, "create", {}, values, arrival)
+        return "applied"
+
+    cdef object update(self, key, dict values, reading):
+        cdef Row row = self.row
+        cdef int link = row.find_link(self.link_name)
+        arrival = reading.arrival
+        if link < 0 or not row.give(values) or not self.is_complete(link):
+            return None
+        version = row.decoded(row.links[link].version)
+        if not arrival.version >= version:
+            return None
+        is_newer = arrival.version != version
+        if arrival.event.own and self.has_written(link):
+            if not (is_newer and self.take_echo(link) and self.note(&row.links[link], arrival)):
+                return None
+            self.records.store(key, None, None)
+            return "unchanged"
+        if self.is_valid is not None and (len(values) != row.field_count or not self.is_valid(reading.values)):
+            return None
+        return self.take_edits(key, link, arrival, is_newer)
+
+    cdef bint is_complete(self, int link) noexcept:
+        """Whether the snapshot has exactly the fields that the system has reported before."""
+        cdef Py_ssize_t index
+        cdef Field* field
+        for index in range(self.row.field_count):
+            field = &self.row.fields[index]
+            if (field.given_name == NULL) != (field.cells[link].parts & LACKS != 0):
+                return False
+        return True
+
+    cdef bint has_written(self, int link) noexcept:
+        return self.row.links[link].copy != COPY_NONE or self.has_part(link, SEEN)
+
+    cdef bint has_part(self, int link, Part part) noexcept:
+        cdef Py_ssize_t index
+        for index in range(self.row.field_count):
+            if self.row.fields[index].cells[link].parts & part:
+                return True
+        return False
+
+    cdef bint is_changed(self, Field* field, int link) except -1:
+        return field.given_name != NULL and not self.row.same(field.given, self.row.known(field, link))
+
+    cdef bint note(self, Link* link, arrival) except -1:
+        """Note in the link that the snapshot has arrived."""
+        link.version = self.row.packed(arrival.version)
+        ref = arrival.event.ref
+        if ref is not None:
+            link.ref = self.row.packed(ref)
+        return as_time(arrival.origin.received, &link.synced)
+
+    # -- echoes
+
+    cdef bint take_echo(self, int link) except -1:
+        cdef Row row = self.row
+        cdef Copy copy = row.links[link].copy
+        cdef Py_ssize_t index
+        if copy == COPY_ECHOED:
+            return False
+        for index in range(row.field_count):
+            if not self.take_echoed_field(&row.fields[index], link):
+                return False
+        if copy == COPY_SENT:
+            row.links[link].copy = COPY_ECHOED
+        elif copy == COPY_ANSWERED:
+            row.finish_copy(link)
+        return True
+
+    cdef bint take_echoed_field(self, Field* field, int link) except -1:
+        cdef Row row = self.row
+        cdef Cell* cell = &field.cells[link]
+        if not self.is_changed(field, link):
+            return not cell.parts & PENDING
+        if not (cell.parts & SEEN or (row.links[link].copy == COPY_DONE and field.winner == ORIGINAL)):
+            return False  # the hub has not written this value, so the system has computed it
+        if cell.parts & PENDING:
+            if not row.same(cell.pending, field.given):
+                return False
+            cell.seen = cell.pending_time
+            cell.parts &= ~PENDING
+        row.set_known(field, link, field.given)
+        return True
+
+    # -- edits
+
+    cdef object take_edits(self, key, int link, arrival, bint is_newer):
+        cdef Row row = self.row
+        cdef Py_ssize_t index
+        cdef Field* field
+        cdef Time time
+        cdef bint edited = False
+        cdef dict old = {}, new = {}
+        if under_way(&row.links[link]) or self.has_part(link, PENDING) or not as_time(arrival.time, &time):
+            return None
+        for index in range(row.field_count):
+            field = &row.fields[index]
+            if self.is_changed(field, link):
+                if not (edited or self.may_edit(key)) or not self.merge_edit(field, link, time, old, new):
+                    return None
+                edited = True
+        if not (edited or is_newer):
+            return "unchanged"
+        if not self.note(&row.links[link], arrival):
+            return None
+        if new:
+            self.publish(key, "update", old, new, arrival)
+        else:
+            self.records.store(key, None, None)
+        return "applied" if edited else "unchanged"
+
+    cdef bint may_edit(self, key) except -1:
+        """Whether the record is being created nowhere, and no service has edited its map."""
+        cdef Row row = self.row
+        cdef Py_ssize_t index
+        cdef Field* field
+        for index in range(row.link_count):
+            if under_way(&row.links[index]):
+                return False
+        if self.records.changed.get(key):  # its map was compared on this page
+            return True
+        stored = self.maps.get(key)
+        if stored is None or len(stored) != row.field_count:
+            return False
+        for index in range(row.field_count):
+            field = &row.fields[index]
+            if field.given_name != NULL and equal_bytes(field.given, field.value):
+                name, value = <object>field.given_name, <object>field.given_value
+            else:
+                name, value = row.decoded(field.name), row.decoded(field.value)
+            if stored.get(name, stored) != value:
+                return False
+        return True
+
+    cdef bint merge_edit(self, Field* field, int link, Time time, dict old, dict new) except -1:
+        """Make the snapshot's value the link's edit and the record's value. Returns false if that takes a decision."""
+        cdef Row row = self.row
+        cdef Cell* cell = &field.cells[link]
+        cdef Span before = field.value
+        cdef Edit edit
+        cdef int other
+        name = <object>field.given_name
+        if name in self.special:
+            return False
+        row.make_explicit(field)
+        edit = next_edit(cell, row.known(field, link), time)
+        if not self.wins_uncontested(field, link, edit.after, name in self.ranked):
+            return False
+        field.cells[field.winner].edit.value = before  # only the winning edit is stored without its value
+        field.winner, cell.edit = link, edit
+        cell.parts = (cell.parts | EDIT) & ~DIFFERS
+        if row.same(before, field.given):
+            return True
+        field.value = field.given
+        old[name], new[name] = row.decoded(before), <object>field.given_value
+        for other in range(row.link_count):
+            cell = &field.cells[other]
+            if other != link and not cell.parts & LACKS and not equal_bytes(row.links[other].name, span_of(self.store_name)):
+                row.set_known(field, other, cell.differs if cell.parts & DIFFERS else before)
+        return True
+
+    cdef bint wins_uncontested(self, Field* field, int link, Time after, bint ranked) noexcept:
+        """Whether the author of an edit had seen every other system's edit, and none outranks it."""
+        cdef Cell* rival
+        cdef int other
+        for other in range(self.row.link_count):
+            rival = &field.cells[other]
+            if other != link and rival.parts & EDIT and rival.edit.time.seconds != BLANK.seconds:
+                if rival.edit.time.seconds > after.seconds or (ranked and field.winner != link):
+                    return False
+        return True
+
+    cdef int publish(self, key, kind, dict old, dict new, arrival) except -1:
+        """`merge.publishing.publish`."""
+        cdef Row row = self.row
+        origin, correlation, trace = arrival.origin, arrival.correlation, arrival.trace
+        time = origin.received if origin.baseline else arrival.time
+        row.version = max(row.version + VERSION_STEP, self.version_min)
+        row.time, row.correlation = row.packed(time), row.packed(correlation)
+        version = <object>row.version
+        if trace:
+            row.traces = row.packed(self.flow.extend_traces(row.decoded(row.traces), version, trace))
+        else:
+            row.traces = span_of(EMPTY_LIST)
+        self.records.store(key, new, None)
+        transaction = arrival.event.transaction
+        self.changes.append(self.change_type(key, version, kind, time, self.system, transaction, correlation, old, new))
+        return 0
+
+
+cdef Edit next_edit(Cell* cell, Span old, Time time) noexcept:
+    """`links.edit.next_edit`, without the value."""
+    cdef Time after = cell.seen if cell.parts & SEEN else NEVER
+    if cell.parts & EDIT and cell.edit.time.seconds > after.seconds:
+        after = cell.edit.time
+    if INITIAL.seconds < time.seconds <= after.seconds:
+        time = Time(after.seconds + TICK, False)
+    return Edit(time, NIL_SPAN, old, after)

@@ -1,0 +1,485 @@
+# The row of a settled record, as a table with a cell for each field in each link. crdtsync/hub/records/settled.py
+# defines the row and its terms. Values stay packed, so reading and writing a row creates no Python objects.
+
+cdef enum:
+    LINKS_MAX = 8
+    ORIGINAL = -1  # in place of the index of a field's winning link
+    RECORD_FIELDS = 10  # of `Settled`
+    LINK_FIELDS = 11  # of `SettledLink`
+    VERSION_STEP = 1000
+
+cdef enum Copy:
+    COPY_NONE, COPY_SENT, COPY_ANSWERED, COPY_ECHOED, COPY_DONE
+
+cdef enum Part:
+    # What a cell has. Each is one of the containers of a `SettledLink`.
+    EDIT = 1
+    SEEN = 2
+    DIFFERS = 4
+    LACKS = 8
+    PENDING = 16
+
+cdef Time NEVER = Time(-2, False)
+cdef Time BLANK = Time(-1, False)
+cdef Time INITIAL = Time(0, False)
+cdef double TICK = 1e-6
+cdef bytes MARK = b"\x81\x02"
+cdef bytes EXISTS_NOT_ERASED = b"\xc3\xc2"
+cdef bytes EMPTY_MAP = b"\x80", EMPTY_LIST = b"\x90"
+cdef bytes NO_VERSION = b"\xcb\xff\xf0\0\0\0\0\0\0"  # minus infinity
+
+
+cdef struct Edit:
+    Time time
+    Span value
+    Span old
+    Time after
+
+
+cdef struct Cell:
+    int parts
+    Edit edit
+    Time seen
+    Span differs
+    Span pending
+    Time pending_time
+
+
+cdef struct Field:
+    Span name
+    Span value
+    int winner
+    Cell cells[LINKS_MAX]
+    # The field in a snapshot or a write. The dict that has it keeps the objects alive.
+    Span given
+    PyObject* given_name  # NULL if it does not have the field
+    PyObject* given_value
+
+
+cdef struct Link:
+    Span name
+    Span version
+    Time synced
+    Span ref
+    bint has_created
+    Time created
+    Copy copy
+
+
+cdef inline bint under_way(Link* link) noexcept:
+    return link.copy != COPY_NONE and link.copy != COPY_DONE
+
+
+@cython.final
+cdef class Row:
+    """One record at a time. Changing it has no effect until it is packed."""
+
+    cdef Codec codec
+    cdef object unpack
+    cdef list kept  # the bytes that the spans point into
+    cdef int64_t version
+    cdef Span time, correlation, conflicts, traces
+    cdef Field* fields
+    cdef Py_ssize_t field_count, field_room
+    cdef Link links[LINKS_MAX]
+    cdef int link_count
+
+    def __cinit__(self, Codec codec not None, unpack):
+        self.codec, self.unpack, self.kept = codec, unpack, []
+
+    def __dealloc__(self):
+        PyMem_Free(self.fields)
+
+    # -- values
+
+    cdef Span packed(self, object value) except *:
+        """Pack a value, and keep it until the next row."""
+        cdef bytes packed = self.codec.pack(value)
+        self.kept.append(packed)
+        return span_of(packed)
+
+    cdef object decoded(self, Span value):
+        cdef Span rest = value
+        cdef int64_t number
+        if 0xA0 <= value.data[0] <= 0xBF:
+            return PyUnicode_DecodeUTF8(<const char*>value.data + 1, value.size - 1, NULL)
+        if take_integer(&rest, &number):
+            return number
+        return self.unpack(PyBytes_FromStringAndSize(<const char*>value.data, value.size))
+
+    cdef bint same(self, Span one, Span other) except -1:
+        """Whether two values are equal in Python, as 1 and 1.0 are."""
+        if equal_bytes(one, other):
+            return True
+        if is_nil(one) or is_nil(other) or is_text(one) or is_text(other):
+            return False
+        return self.decoded(one) == self.decoded(other)
+
+    # -- the table
+
+    cdef Field* find_field(self, Span name, Py_ssize_t likely) noexcept:
+        cdef Py_ssize_t index
+        if likely < self.field_count and equal_bytes(self.fields[likely].name, name):
+            return &self.fields[likely]
+        for index in range(self.field_count):
+            if equal_bytes(self.fields[index].name, name):
+                return &self.fields[index]
+        return NULL
+
+    cdef int find_link(self, bytes packed_name) noexcept:
+        """The index of a link, or -1."""
+        cdef int index
+        for index in range(self.link_count):
+            if equal_bytes(self.links[index].name, span_of(packed_name)):
+                return index
+        return -1
+
+    cdef int add_link(self, Span name) noexcept:
+        """Add a link that has no state of its own, and return its index. There must be room."""
+        cdef Py_ssize_t index
+        self.links[self.link_count] = Link(name, span_of(NO_VERSION), Time(0, True), NIL_SPAN, False, NEVER, COPY_NONE)
+        for index in range(self.field_count):
+            self.fields[index].cells[self.link_count].parts = 0
+        self.link_count += 1
+        return self.link_count - 1
+
+    cdef bint give(self, dict values) except -1:
+        """Set `given` in the fields that a dict has. Returns false if it has any other."""
+        cdef Span rest = self.packed(values), name, value
+        cdef Py_ssize_t count, index = 0
+        cdef Field* field
+        if not take_count(&rest, MAP, &count):
+            return False
+        for key, item in values.items():
+            if not (take_value(&rest, &name) and take_value(&rest, &value)):
+                return False
+            field = self.find_field(name, index)
+            if field == NULL:
+                return False
+            field.given, field.given_name, field.given_value = value, <PyObject*>key, <PyObject*>item
+            index += 1
+        return True
+
+    cdef Span known(self, Field* field, int link) noexcept:
+        """What a system has in a field that it does not lack."""
+        return field.cells[link].differs if field.cells[link].parts & DIFFERS else field.value
+
+    cdef int set_known(self, Field* field, int link, Span value) except -1:
+        cdef Cell* cell = &field.cells[link]
+        cell.differs = value
+        cell.parts = cell.parts & ~DIFFERS if self.same(value, field.value) else cell.parts | DIFFERS
+        return 0
+
+    cdef bint is_outdated(self, Field* field, int link) except -1:
+        """Whether a system neither has the record's value nor is about to report it. See `Link.has`."""
+        cdef Cell* cell = &field.cells[link]
+        if cell.parts & PENDING:
+            return not self.same(cell.pending, field.value)
+        return cell.parts & DIFFERS != 0 or (cell.parts & LACKS != 0 and not is_nil(field.value))
+
+    cdef Time time_of(self, Field* field) noexcept:
+        """`Settled.time_of`."""
+        if field.winner != ORIGINAL:
+            return field.cells[field.winner].edit.time
+        return BLANK if is_nil(field.value) else self.links[0].created
+
+    cdef void make_explicit(self, Field* field) noexcept:
+        """Give each link its own state of an original field."""
+        cdef Time time = self.time_of(field)
+        cdef Cell* cell
+        cdef int index
+        if field.winner != ORIGINAL:
+            return
+        for index in range(self.link_count):
+            cell = &field.cells[index]
+            if cell.parts & LACKS:
+                continue
+            if self.links[index].has_created:
+                cell.edit = Edit(BLANK if is_nil(field.value) else self.links[index].created, field.value, NIL_SPAN, NEVER)
+                cell.parts |= EDIT
+            if self.links[index].copy == COPY_DONE:
+                cell.seen = time
+                cell.parts |= SEEN
+        field.cells[0].edit.value = NIL_SPAN
+        field.winner = 0
+
+    cdef void finish_copy(self, int link) noexcept:
+        """The hub's creation of the record in a system has been both answered and echoed."""
+        cdef Py_ssize_t index
+        cdef Field* field
+        self.links[link].copy = COPY_DONE
+        for index in range(self.field_count):
+            field = &self.fields[index]
+            if field.winner != ORIGINAL:
+                field.cells[link].seen = self.time_of(field)
+                field.cells[link].parts |= SEEN
+
+    # -- reading. A row that the table cannot hold is refused, and left to the Python code.
+
+    cdef bint begin(self, dict values) except -1:
+        """Start a record with these values and no link."""
+        cdef Span rest
+        self.kept.clear()
+        self.version, self.conflicts, self.traces = 0, span_of(EMPTY_MAP), span_of(EMPTY_LIST)
+        rest = self.packed(values)
+        return self.read_values(&rest)
+
+    cdef bint read(self, bytes row) except -1:
+        cdef Span rest = span_of(row), exists, erased
+        cdef Py_ssize_t links
+        if not row.startswith(MARK):
+            return False
+        self.kept.clear()
+        self.kept.append(row)
+        skip_bytes(&rest, len(MARK))
+        if not (
+            take_struct(&rest, RECORD_FIELDS)
+            and take_integer(&rest, &self.version)
+            and take_value(&rest, &self.time)
+            and take_value(&rest, &self.correlation)
+            and take_value(&rest, &exists)
+            and take_value(&rest, &erased)
+            and self.read_values(&rest)
+            and take_count(&rest, ARRAY, &links)
+            and 0 < links <= LINKS_MAX
+        ):
+            return False
+        while self.link_count < links:
+            if not self.read_link(&rest):
+                return False
+        return (
+            self.links[0].has_created
+            and self.read_winners(&rest)
+            and take_value(&rest, &self.conflicts)
+            and take_value(&rest, &self.traces)
+        )
+
+    cdef bint read_values(self, Span* rest) except -1:
+        cdef Py_ssize_t count, index
+        cdef Field* field
+        self.field_count = self.link_count = 0
+        if not take_count(rest, MAP, &count):
+            return False
+        if count > self.field_room:
+            field = <Field*>PyMem_Realloc(self.fields, count * sizeof(Field))
+            if field == NULL:
+                raise MemoryError
+            self.fields, self.field_room = field, count
+        for index in range(count):
+            field = &self.fields[index]
+            field.winner, field.given_name = ORIGINAL, NULL
+            if not (take_value(rest, &field.name) and take_value(rest, &field.value)):
+                return False
+        self.field_count = count
+        return True
+
+    cdef bint read_link(self, Span* rest) noexcept:
+        cdef int index = self.add_link(NIL_SPAN)
+        cdef Link* link = &self.links[index]
+        cdef Span created
+        cdef int64_t copy
+        if not (
+            take_struct(rest, LINK_FIELDS)
+            and take_value(rest, &link.name)
+            and take_value(rest, &link.version)
+            and take_time(rest, &link.synced)
+            and take_value(rest, &link.ref)
+            and take_value(rest, &created)
+            and take_integer(rest, &copy)
+            and copy <= COPY_DONE
+        ):
+            return False
+        link.copy, link.has_created = <Copy>copy, not is_nil(created)
+        return (
+            (not link.has_created or take_time(&created, &link.created))
+            and self.read_part(rest, index, EDIT)
+            and self.read_part(rest, index, SEEN)
+            and self.read_part(rest, index, DIFFERS)
+            and self.read_part(rest, index, LACKS)
+            and self.read_part(rest, index, PENDING)
+        )
+
+    cdef bint read_part(self, Span* rest, int link, Part part) noexcept:
+        cdef Py_ssize_t count, index
+        cdef Span name
+        cdef Field* field
+        if not take_count(rest, ARRAY if part == LACKS else MAP, &count):
+            return False
+        for index in range(count):
+            if not take_value(rest, &name):
+                return False
+            field = self.find_field(name, index)
+            if field == NULL or not take_part(rest, &field.cells[link], part):
+                return False
+        return True
+
+    cdef bint read_winners(self, Span* rest) noexcept:
+        cdef Py_ssize_t count, index
+        cdef Span name
+        cdef int64_t winner
+        cdef Field* field
+        if not take_count(rest, MAP, &count):
+            return False
+        for index in range(count):
+            if not (take_value(rest, &name) and take_integer(rest, &winner) and winner < self.link_count):
+                return False
+            field = self.find_field(name, index)
+            if field == NULL or not field.cells[winner].parts & EDIT:
+                return False
+            field.winner = winner
+        return True
+
+    # -- writing
+
+    cdef bytes pack(self):
+        cdef Buffer out
+        cdef int link
+        open_buffer(&out)
+        try:
+            put_span(&out, span_of(MARK))
+            put_container(&out, ARRAY, RECORD_FIELDS)
+            put_whole(&out, self.version)
+            put_span(&out, self.time)
+            put_span(&out, self.correlation)
+            put_span(&out, span_of(EXISTS_NOT_ERASED))
+            self.put_values(&out)
+            put_container(&out, ARRAY, self.link_count)
+            for link in range(self.link_count):
+                self.put_link(&out, link)
+            self.put_winners(&out)
+            put_span(&out, self.conflicts)
+            put_span(&out, self.traces)
+            return taken(&out)
+        finally:
+            close_buffer(&out)
+
+    cdef int put_values(self, Buffer* out) except -1:
+        cdef Py_ssize_t index
+        put_container(out, MAP, self.field_count)
+        for index in range(self.field_count):
+            put_span(out, self.fields[index].name)
+            put_span(out, self.fields[index].value)
+        return 0
+
+    cdef int put_link(self, Buffer* out, int index) except -1:
+        cdef Link* link = &self.links[index]
+        put_container(out, ARRAY, LINK_FIELDS)
+        put_span(out, link.name)
+        put_span(out, link.version)
+        put_time(out, link.synced)
+        put_span(out, link.ref)
+        if link.has_created:
+            put_time(out, link.created)
+        else:
+            put_span(out, NIL_SPAN)
+        put_whole(out, link.copy)
+        self.put_parts(out, index, EDIT)
+        self.put_parts(out, index, SEEN)
+        self.put_parts(out, index, DIFFERS)
+        self.put_parts(out, index, LACKS)
+        return self.put_parts(out, index, PENDING)
+
+    cdef int put_parts(self, Buffer* out, int link, Part part) except -1:
+        cdef Py_ssize_t index, count = 0
+        for index in range(self.field_count):
+            count += self.fields[index].cells[link].parts & part != 0
+        put_container(out, ARRAY if part == LACKS else MAP, count)
+        for index in range(self.field_count if count else 0):
+            if self.fields[index].cells[link].parts & part:
+                put_span(out, self.fields[index].name)
+                put_part(out, &self.fields[index].cells[link], part)
+        return 0
+
+    cdef int put_winners(self, Buffer* out) except -1:
+        cdef Py_ssize_t index, count = 0
+        for index in range(self.field_count):
+            count += self.fields[index].winner != ORIGINAL
+        put_container(out, MAP, count)
+        for index in range(self.field_count):
+            if self.fields[index].winner != ORIGINAL:
+                put_span(out, self.fields[index].name)
+                put_whole(out, self.fields[index].winner)
+        return 0
+
+
+cdef bint take_part(Span* rest, Cell* cell, Part part) noexcept:
+    cell.parts |= part
+    if part == EDIT:
+        return (
+            take_struct(rest, 4)
+            and take_time(rest, &cell.edit.time)
+            and take_value(rest, &cell.edit.value)
+            and take_value(rest, &cell.edit.old)
+            and take_time(rest, &cell.edit.after)
+        )
+    if part == SEEN:
+        return take_time(rest, &cell.seen)
+    if part == DIFFERS:
+        return take_value(rest, &cell.differs)
+    if part == PENDING:
+        return take_struct(rest, 2) and take_value(rest, &cell.pending) and take_time(rest, &cell.pending_time)
+    return True
+
+
+cdef int put_part(Buffer* out, Cell* cell, Part part) except -1:
+    if part == EDIT:
+        put_container(out, ARRAY, 4)
+        put_time(out, cell.edit.time)
+        put_span(out, cell.edit.value)
+        put_span(out, cell.edit.old)
+        put_time(out, cell.edit.after)
+    elif part == SEEN:
+        put_time(out, cell.seen)
+    elif part == DIFFERS:
+        put_span(out, cell.differs)
+    elif part == PENDING:
+        put_container(out, ARRAY, 2)
+        put_span(out, cell.pending)
+        put_time(out, cell.pending_time)
+    return 0
+
+
+@cython.final
+cdef class SettledRows:
+    """The settled records of one entity in a unit of work; see `records.work.EntityWork`, whose dicts it shares."""
+
+    cdef Row row
+    cdef dict rows, link_rows, expanded
+    cdef list writers  # (the name of a two-way flow's link, the same packed)
+    cdef readonly dict changed  # by key, the updates for the map of each record whose row has changed
+    cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
+
+    def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
+                  dict expanded not None, writers):
+        self.row = Row(codec, unpack)
+        self.rows, self.link_rows, self.expanded = rows, link_rows, expanded
+        self.writers = [(name, codec.pack(name)) for name in writers]
+        self.changed, self.due = {}, {name: [] for name in writers}
+
+    cdef bint is_absent(self, key) except -1:
+        """Whether a record was loaded, and the hub has no trace of it."""
+        return self.rows.get(key, False) is None and key not in self.link_rows and key not in self.expanded
+
+    cdef bint load(self, key) except -1:
+        """Read a record into `row`, if it was loaded and is settled."""
+        packed = self.rows.get(key)
+        return packed is not None and key not in self.link_rows and key not in self.expanded and self.row.read(packed)
+
+    cdef int store(self, key, dict updates, planned_by) except -1:
+        """Keep `row` as the record's row. The link `planned_by` is being written to, so the record is not due there."""
+        self.rows[key] = self.row.pack()
+        earlier = self.changed.get(key)
+        self.changed[key] = earlier | updates if earlier and updates else earlier or updates
+        for name, packed_name in self.writers:
+            if name != planned_by and self.is_due(self.row.find_link(packed_name)):
+                (<list>self.due[name]).append(key)
+        return 0
+
+    cdef bint is_due(self, int link) except -1:
+        cdef Py_ssize_t index
+        if link < 0:
+            return True
+        for index in range(self.row.field_count):
+            if self.row.is_outdated(&self.row.fields[index], link):
+                return True
+        return False

@@ -1,0 +1,145 @@
+# Plans and confirms a two-way flow's writes of a settled record without expanding it. The reference is
+# `outbound.two_way.TwoWay`, and tests/hub/test_settled.py compares the two.
+#
+# It takes creations of whole records and updates of edited fields. For anything else it returns false and has changed
+# nothing.
+
+
+@cython.final
+cdef class SettledWriter:
+    """For one flow and one batch. `flow` is an `outbound.settled.SettledFlow`."""
+
+    cdef SettledRows records
+    cdef Row row
+    cdef object flow, link, intent_type, item_for
+    cdef bytes link_name
+
+    def __cinit__(self, SettledRows records not None, flow):
+        self.records, self.row, self.flow = records, records.row, flow
+        self.link, self.intent_type, self.item_for = flow.link, flow.intent_type, flow.item_for
+        self.link_name = self.row.codec.pack(flow.link)
+
+    # -- plan
+
+    def plan(self, key, intent_id, list items not None):
+        """Add the record's write, if it needs one, to `items`. Returns whether the record was taken."""
+        cdef int link
+        if not self.records.load(key):
+            return False
+        link = self.row.find_link(self.link_name)
+        if link >= 0 and self.row.links[link].copy != COPY_SENT:
+            return self.plan_update(key, link, intent_id, items)
+        return not self.flow.creates or self.plan_creation(key, link, intent_id, items)
+
+    cdef bint plan_creation(self, key, int link, intent_id, list items) except -1:
+        cdef Row row = self.row
+        cdef Py_ssize_t index = 0
+        record = self.flow.read_published(self.records.rows[key])
+        cdef dict values = self.flow.select(record.values), times = {}
+        if len(values) != row.field_count or row.link_count == LINKS_MAX:
+            return False
+        for name in values:
+            times[name] = time_object(row.time_of(&row.fields[index]))
+            index += 1
+        values[""], times[""] = True, time_object(row.links[0].created)
+        item = self.item_for(key, record, self.intent_type(intent_id, values, times, {}, -INFINITY), None)
+        if item is not None:
+            items.append(item)
+            if link < 0:
+                link = row.add_link(span_of(self.link_name))
+                row.links[link].copy = COPY_SENT
+                self.records.store(key, None, self.link)
+        return True
+
+    cdef bint plan_update(self, key, int link, intent_id, list items) except -1:
+        cdef Row row = self.row
+        cdef Py_ssize_t index
+        cdef Field* field
+        cdef Cell* cell
+        cdef dict values = {}, times = {}, known = {}
+        cdef bint first_write = False
+        record = None
+        for index in range(row.field_count):
+            field = &row.fields[index]
+            cell = &field.cells[link]
+            if not row.is_outdated(field, link):
+                continue
+            name = row.decoded(field.name)
+            if not self.flow.sends(name):
+                continue
+            if field.winner == ORIGINAL or cell.parts & LACKS:
+                return False
+            if record is None:
+                record = self.flow.read_published(self.records.rows[key])
+            values[name], times[name] = record.values[name], time_object(row.time_of(field))
+            known[name] = row.decoded(row.known(field, link))
+            if not cell.parts & SEEN:  # mark the field as the hub's, since its echo can come before the response
+                cell.seen, first_write = NEVER, True
+                cell.parts |= SEEN
+        if record is None:
+            return True
+        intent = self.intent_type(intent_id, values, times, known, row.decoded(row.links[link].version))
+        item = self.item_for(key, record, intent, None if is_nil(row.links[link].ref) else row.decoded(row.links[link].ref))
+        if item is not None:
+            items.append(item)
+            if first_write:
+                self.records.store(key, None, self.link)
+        return True
+
+    # -- confirm
+
+    def confirm(self, item, ref, when):
+        """Note that the system has stored an item's values unchanged. Returns whether the record was taken."""
+        cdef Row row = self.row
+        cdef int link
+        write, intent = item.write, item.intent
+        if write.deleted or not self.records.load(write.key):
+            return False
+        link = row.find_link(self.link_name)
+        if link < 0 or not as_time(when, &row.links[link].synced):
+            return False
+        if "" in intent.values:
+            if row.version != write.version or not self.confirm_creation(link):
+                return False
+        elif not self.confirm_update(link, intent):
+            return False
+        if ref is not None:
+            row.links[link].ref = row.packed(ref)
+        self.records.store(write.key, None, None)
+        return True
+
+    cdef bint confirm_creation(self, int link) noexcept:
+        if self.row.links[link].copy == COPY_SENT:
+            self.row.links[link].copy = COPY_ANSWERED
+        elif self.row.links[link].copy == COPY_ECHOED:
+            self.row.finish_copy(link)
+        else:
+            return False
+        return True
+
+    cdef bint confirm_update(self, int link, intent) except -1:
+        cdef Row row = self.row
+        cdef Py_ssize_t index
+        cdef Field* field
+        cdef Cell* cell
+        cdef Time time
+        cdef bint echoed = row.decoded(row.links[link].version) != intent.since
+        if under_way(&row.links[link]) or not row.give(intent.values):
+            return False
+        for index in range(row.field_count):
+            field = &row.fields[index]
+            cell = &field.cells[link]
+            if field.given_name == NULL:
+                continue
+            if field.winner == ORIGINAL or cell.parts & LACKS or not cell.parts & SEEN:
+                return False
+            if row.same(row.known(field, link), field.given) != echoed or (echoed and cell.parts & PENDING):
+                return False
+            if not as_time(intent.times[<object>field.given_name], &time):
+                return False
+            if echoed:
+                cell.seen = time
+            else:
+                cell.pending, cell.pending_time = field.given, time
+                cell.parts |= PENDING
+        return True
