@@ -67,7 +67,7 @@ mypy: $(VENV)/.packages
 	$(BIN)/mypy
 
 types: $(VENV)/.kernels mypy
-	$(BIN)/python -m mypy.stubtest --mypy-config-file pyproject.toml crdtsync._native
+	$(BIN)/python -m mypy.stubtest --mypy-config-file pyproject.toml crdtsync._native crdtsync.hub._native
 
 $(VENV)/.docs: $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation --no-compile -e '.[docs]'
@@ -124,7 +124,8 @@ test-sanitized: env
 	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/crdtsync/hub/*.so $(SANITIZED)/native/*.c
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
-		$(CURDIR)/$(BIN)/python -m pytest -q tests/kernels tests/rows tests/datatypes tests/system/fuzz tests/system/hostile --timeout 3600
+		$(CURDIR)/$(BIN)/python -m pytest -q tests/kernels tests/rows tests/datatypes tests/system/fuzz tests/system/hostile \
+		tests/hub/test_codec.py tests/hub/test_settled.py tests/hub/connectors/test_pgoutput.py --timeout 3600
 
 # Every test with all its cases, on both kernels. Load tests of real processes skip the pure ones, which only slow them.
 NOT_PURE := cli client daemon deploy hub security web $(addprefix devtools/,bench demo maelstrom) $(addprefix system/,floods integration nemesis power)

@@ -164,7 +164,7 @@ def _result_fault(result: Any) -> str:
 
 def _state_fault(event: Any) -> str:
     """What is wrong with the fields that say what a record is like.  Only these count in a Result's event."""
-    if not isinstance(event.data, (dict, Mapping)) and not event.error:
+    if not isinstance(event.data, (dict, Mapping, list)) and not event.error:  # a flow's `map` can index a list
         needs_no_data = event.data is None and (event.deleted or event.erase)
         if not needs_no_data:
             return _wrong("data", event.data, "a dict")

@@ -141,6 +141,7 @@ class _Reader:
             message = message.replace("Object missing required field", "Add the missing key").rstrip(".")
             if message.startswith("Invalid enum value") and len(inner) == 1:
                 (info,) = [f.type for f in msgspec.structs.fields(kind) if f.encode_name == inner[0]]
+                info = info.__origin__ if hasattr(info, "__metadata__") else info  # without its description
                 message += f". Use one of {', '.join(repr(v) for v in getattr(info, '__args__', ()) if v != '')}"
             prefix = f"`{at.lstrip('.')}`: " if at else ""
             raise self.fail((*keys, *inner, *named), f"{prefix}{message}.") from None

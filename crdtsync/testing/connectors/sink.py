@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.hub import Write
+from crdtsync.hub import Write, state
 from crdtsync.testing.connectors.fixtures import Item, Target, needed
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
 
@@ -35,7 +35,9 @@ class SinkContract(Contract):
         harness.put(expected)
         harness.wait_for(target.read, expected, "New records did not arrive.")
         harness.stop()
-        for consumer in harness.node.consumers():  # as if the hub had been killed before each commit
+        for key in list(harness.node.keys(state.CURSORS)):  # as if the hub had been killed before each commit
+            harness.node.delete(key)
+        for consumer in harness.node.consumers():
             if consumer.name.startswith("hub:"):
                 harness.node.delete_consumer(consumer.name)
         harness.node.map("item:K3")["title"] = "new"

@@ -70,7 +70,7 @@ def test_an_error_without_a_frame_of_a_connector():
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        ({"data": [PERSONAL]}, "`data` is a list. It must be a dict."),
+        ({"data": PERSONAL}, "`data` is a str. It must be a dict."),
         ({"data": None}, "`data` is None"),
         ({"time": datetime(2026, 1, 1)}, "`time` is a datetime. It must be seconds since 1970"),
         ({"version": PERSONAL}, "`version` is a str"),
