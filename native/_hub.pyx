@@ -12,8 +12,9 @@ from cpython.float cimport PyFloat_AS_DOUBLE
 from cpython.long cimport PyLong_AsLongLongAndOverflow
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject, PyObject_GenericSetAttr, PyObject_TypeCheck, PyTypeObject
+from cpython.ref cimport Py_INCREF
 from cpython.unicode cimport PyUnicode_DecodeASCII, PyUnicode_DecodeUTF8
-from libc.math cimport INFINITY
+from libc.math cimport INFINITY, isfinite
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
@@ -26,8 +27,10 @@ cdef extern from "Python.h":
 cdef extern from "datetime.h":
     PyObject* PyDateTime_DATE_GET_TZINFO(object moment)
 
+import dataclasses as _dataclasses
 import datetime as _datetime
 import decimal as _decimal
+import types as _types
 import uuid as _uuid
 
 import msgspec as _msgspec
@@ -43,9 +46,12 @@ cdef object UNKNOWN_SAFETY = _uuid.SafeUUID.unknown
 cdef object astuple = _msgspec.structs.astuple
 
 include "hub_codec.pxi"
+include "hub_objects.pxi"
 include "hub_postgres.pxi"
-include "hub_values.pxi"
+include "hub_events.pxi"
+include "hub_mapping.pxi"
 include "hub_spans.pxi"
 include "hub_settled_row.pxi"
 include "hub_settled_edits.pxi"
+include "hub_items.pxi"
 include "hub_settled_writes.pxi"

@@ -61,7 +61,7 @@ cdef inline object parse_bytes(object parser, const unsigned char* data, Py_ssiz
     return parse_text(parser, PyUnicode_DecodeUTF8(<const char*>data, size, NULL))
 
 
-def parse_row(list columns not None, texts):
+cpdef dict parse_row(list columns, texts):
     """`values.reference_parse_row`."""
     cdef dict data = {}
     cdef Py_ssize_t index
@@ -72,6 +72,12 @@ def parse_row(list columns not None, texts):
         text = texts[index]
         data[name] = None if text is None else parse_text(parser, text)
     return data
+
+
+def read_events(resource, list columns not None, rows, version, own, event_type):
+    """The events of `rows.Source.read`, before it completes them."""
+    cdef Maker events = maker_of(event_type)
+    return [events.make((resource, parse_row(columns, texts), False, "", None, version, True, own)) for texts in rows]
 
 
 cdef inline uint32_t uint32_at(const unsigned char* data) noexcept:
@@ -142,7 +148,7 @@ def simple_change(bytes message not None, dict layouts not None, transaction, ev
         transaction.version = version
     mark = transaction.mark
     own = mark is not None and mark.table == oid and mark.covers(layout, data)
-    event = event_type(source.resource, data, False, "", transaction.time, version, current, own)
+    event = maker_of(event_type).make((source.resource, data, False, "", transaction.time, version, current, own))
     event.type = "insert" if content[0] == c"I" else "update"
     event.transaction = transaction.id
     return event

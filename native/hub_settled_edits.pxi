@@ -14,11 +14,11 @@ cdef class SettledReader:
     cdef object flow, finding_type, change_type, seal, is_valid, prefix, system
     cdef bytes link_name, store_name
     cdef frozenset special, ranked
-    cdef dict maps
+    cdef dict maps  # by key; None if no service has written to any
     cdef list changes
     cdef int64_t version_min
 
-    def __cinit__(self, SettledRows records not None, flow, dict maps not None, list changes not None, is_valid,
+    def __cinit__(self, SettledRows records not None, flow, dict maps, list changes not None, is_valid,
                   int64_t version_min):
         self.records, self.row, self.flow = records, records.row, flow
         self.maps, self.changes, self.is_valid, self.version_min = maps, changes, is_valid, version_min
@@ -41,7 +41,7 @@ cdef class SettledReader:
             outcome = self.create(key, sealed, reading) if self.validates(values) else None
         else:
             outcome = self.update(key, sealed, reading) if self.records.load(key) else None
-        return None if outcome is None else self.finding_type(reading, outcome, [self.prefix + key])
+        return None if outcome is None else self.finding_type(arrival, reading.flow, outcome, [self.prefix + key])
 
     cdef bint validates(self, values) except -1:
         return self.is_valid is None or self.is_valid(values)
@@ -50,7 +50,9 @@ cdef class SettledReader:
         cdef Row row = self.row
         cdef Link* link
         arrival = reading.arrival
-        if self.maps.get(key) != {} or not self.special.isdisjoint(values) or not row.begin(values):
+        if self.maps is not None and self.maps.get(key) != {}:
+            return None
+        if (self.special and not self.special.isdisjoint(values)) or not row.begin(values):
             return None
         link = &row.links[row.add_link(span_of(self.link_name))]
         link.has_created, link.created = True, INITIAL
@@ -176,7 +178,7 @@ cdef class SettledReader:
         for index in range(row.link_count):
             if under_way(&row.links[index]):
                 return False
-        if self.records.changed.get(key):  # its map was compared on this page
+        if self.maps is None or self.records.changed.get(key):  # or its map was compared on this page
             return True
         stored = self.maps.get(key)
         if stored is None or len(stored) != row.field_count:
@@ -186,7 +188,7 @@ cdef class SettledReader:
             if field.given_name != NULL and equal_bytes(field.given, field.value):
                 name, value = <object>field.given_name, <object>field.given_value
             else:
-                name, value = row.decoded(field.name), row.decoded(field.value)
+                name, value = row.name_of(index), row.decoded(field.value)
             if stored.get(name, stored) != value:
                 return False
         return True

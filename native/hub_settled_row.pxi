@@ -66,6 +66,11 @@ cdef struct Link:
     Copy copy
 
 
+cdef inline bint take_mark(Span* rest) noexcept:
+    """Pass the start of a settled record's row."""
+    return rest.size >= 2 and equal_bytes(Span(rest.data, 2), span_of(MARK)) and skip_bytes(rest, 2)
+
+
 cdef inline bint under_way(Link* link) noexcept:
     return link.copy != COPY_NONE and link.copy != COPY_DONE
 
@@ -77,6 +82,7 @@ cdef class Row:
     cdef Codec codec
     cdef object unpack
     cdef list kept  # the bytes that the spans point into
+    cdef list names  # see `name_of`
     cdef int64_t version
     cdef Span time, correlation, conflicts, traces
     cdef Field* fields
@@ -85,7 +91,7 @@ cdef class Row:
     cdef int link_count
 
     def __cinit__(self, Codec codec not None, unpack):
-        self.codec, self.unpack, self.kept = codec, unpack, []
+        self.codec, self.unpack, self.kept, self.names = codec, unpack, [], []
 
     def __dealloc__(self):
         PyMem_Free(self.fields)
@@ -99,13 +105,39 @@ cdef class Row:
         return span_of(packed)
 
     cdef object decoded(self, Span value):
+        """`codec.unpack`, without a call for the common types."""
+        cdef const char* data = <const char*>value.data
+        cdef unsigned char kind = value.data[0]
         cdef Span rest = value
+        cdef Py_ssize_t head
         cdef int64_t number
-        if 0xA0 <= value.data[0] <= 0xBF:
-            return PyUnicode_DecodeUTF8(<const char*>value.data + 1, value.size - 1, NULL)
-        if take_integer(&rest, &number):
+        cdef Time real
+        if is_text(value):
+            head = 1 if kind < 0xC0 else 1 + (1 << (kind - 0xD9))
+            return PyUnicode_DecodeUTF8(data + head, value.size - head, NULL)
+        if kind == NIL or kind == 0xC2 or kind == 0xC3:
+            return None if kind == NIL else kind == 0xC3
+        if kind == 0xCB and take_time(&rest, &real):
+            return real.seconds
+        if 0xD4 <= kind <= 0xD8 or kind == 0xC7:  # a short extension, whose text follows its code
+            head = 3 if kind == 0xC7 else 2
+            if value.data[head - 1] < len(self.codec.parsers):
+                text = PyUnicode_DecodeASCII(data + head, value.size - head, NULL)
+                return self.codec.parsers[value.data[head - 1]](text)
+        elif take_integer(&rest, &number):
             return number
-        return self.unpack(PyBytes_FromStringAndSize(<const char*>value.data, value.size))
+        return self.unpack(PyBytes_FromStringAndSize(data, value.size))
+
+    cdef object name_of(self, Py_ssize_t index):
+        """The name of a field. Records mostly have the same fields, so the last name in each place is kept."""
+        cdef Span packed = self.fields[index].name
+        while len(self.names) <= index:
+            self.names.append((b"", ""))
+        last_packed, name = self.names[index]
+        if not equal_bytes(span_of(last_packed), packed):
+            name = self.decoded(packed)
+            self.names[index] = PyBytes_FromStringAndSize(<const char*>packed.data, packed.size), name
+        return name
 
     cdef bint same(self, Span one, Span other) except -1:
         """Whether two values are equal in Python, as 1 and 1.0 are."""
@@ -219,30 +251,35 @@ cdef class Row:
     cdef bint begin(self, dict values) except -1:
         """Start a record with these values and no link."""
         cdef Span rest
-        self.kept.clear()
+        del self.kept[:]
         self.version, self.conflicts, self.traces = 0, span_of(EMPTY_MAP), span_of(EMPTY_LIST)
         rest = self.packed(values)
         return self.read_values(&rest)
 
-    cdef bint read(self, bytes row) except -1:
-        cdef Span rest = span_of(row), exists, erased
-        cdef Py_ssize_t links
-        if not row.startswith(MARK):
-            return False
-        self.kept.clear()
+    cdef bint read_published(self, bytes row) except -1:
+        """Read only the version, the time, the correlation id and the values."""
+        cdef Span rest = span_of(row)
+        return self.read_start(row, &rest)
+
+    cdef bint read_start(self, bytes row, Span* rest) except -1:
+        cdef Span exists, erased
+        del self.kept[:]
         self.kept.append(row)
-        skip_bytes(&rest, len(MARK))
-        if not (
-            take_struct(&rest, RECORD_FIELDS)
-            and take_integer(&rest, &self.version)
-            and take_value(&rest, &self.time)
-            and take_value(&rest, &self.correlation)
-            and take_value(&rest, &exists)
-            and take_value(&rest, &erased)
-            and self.read_values(&rest)
-            and take_count(&rest, ARRAY, &links)
-            and 0 < links <= LINKS_MAX
-        ):
+        return (
+            take_mark(rest)
+            and take_struct(rest, RECORD_FIELDS)
+            and take_integer(rest, &self.version)
+            and take_value(rest, &self.time)
+            and take_value(rest, &self.correlation)
+            and take_value(rest, &exists)
+            and take_value(rest, &erased)
+            and self.read_values(rest)
+        )
+
+    cdef bint read(self, bytes row) except -1:
+        cdef Span rest = span_of(row)
+        cdef Py_ssize_t links
+        if not (self.read_start(row, &rest) and take_count(&rest, ARRAY, &links) and 0 < links <= LINKS_MAX):
             return False
         while self.link_count < links:
             if not self.read_link(&rest):

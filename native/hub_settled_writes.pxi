@@ -11,12 +11,13 @@ cdef class SettledWriter:
 
     cdef SettledRows records
     cdef Row row
-    cdef object flow, link, intent_type, item_for
+    cdef object flow, link, intent_type
+    cdef ItemBuilder builder  # None unless the flow's key and fields are plain columns
     cdef bytes link_name
 
-    def __cinit__(self, SettledRows records not None, flow):
-        self.records, self.row, self.flow = records, records.row, flow
-        self.link, self.intent_type, self.item_for = flow.link, flow.intent_type, flow.item_for
+    def __cinit__(self, SettledRows records not None, flow, ItemBuilder builder):
+        self.records, self.row, self.flow, self.builder = records, records.row, flow, builder
+        self.link, self.intent_type = flow.link, flow.intent_type
         self.link_name = self.row.codec.pack(flow.link)
 
     # -- plan
@@ -33,16 +34,23 @@ cdef class SettledWriter:
 
     cdef bint plan_creation(self, key, int link, intent_id, list items) except -1:
         cdef Row row = self.row
-        cdef Py_ssize_t index = 0
-        record = self.flow.read_published(self.records.rows[key])
-        cdef dict values = self.flow.select(record.values), times = {}
-        if len(values) != row.field_count or row.link_count == LINKS_MAX:
+        cdef Py_ssize_t index
+        cdef dict values = {}, times = {}, creation
+        if row.link_count == LINKS_MAX:
             return False
-        for name in values:
+        for index in range(row.field_count):
+            name = row.name_of(index)
+            if not self.sends(name):
+                return False
+            values[name] = row.decoded(row.fields[index].value)
             times[name] = time_object(row.time_of(&row.fields[index]))
-            index += 1
-        values[""], times[""] = True, time_object(row.links[0].created)
-        item = self.item_for(key, record, self.intent_type(intent_id, values, times, {}, -INFINITY), None)
+        creation = values.copy()
+        creation[""], times[""] = True, time_object(row.links[0].created)
+        intent = self.intent_type(intent_id, creation, times, {}, -INFINITY)
+        if self.builder is None:
+            item = self.flow.item_for(key, self.records.rows[key], intent, None)
+        else:
+            item = self.builder.for_intent(row, key, values, values.copy(), intent, None)
         if item is not None:
             items.append(item)
             if link < 0:
@@ -58,33 +66,37 @@ cdef class SettledWriter:
         cdef Cell* cell
         cdef dict values = {}, times = {}, known = {}
         cdef bint first_write = False
-        record = None
         for index in range(row.field_count):
             field = &row.fields[index]
             cell = &field.cells[link]
             if not row.is_outdated(field, link):
                 continue
-            name = row.decoded(field.name)
-            if not self.flow.sends(name):
+            name = row.name_of(index)
+            if not self.sends(name):
                 continue
             if field.winner == ORIGINAL or cell.parts & LACKS:
                 return False
-            if record is None:
-                record = self.flow.read_published(self.records.rows[key])
-            values[name], times[name] = record.values[name], time_object(row.time_of(field))
+            values[name], times[name] = row.decoded(field.value), time_object(row.time_of(field))
             known[name] = row.decoded(row.known(field, link))
             if not cell.parts & SEEN:  # mark the field as the hub's, since its echo can come before the response
                 cell.seen, first_write = NEVER, True
                 cell.parts |= SEEN
-        if record is None:
+        if not values:
             return True
         intent = self.intent_type(intent_id, values, times, known, row.decoded(row.links[link].version))
-        item = self.item_for(key, record, intent, None if is_nil(row.links[link].ref) else row.decoded(row.links[link].ref))
+        ref = row.decoded(row.links[link].ref)
+        if self.builder is None:
+            item = self.flow.item_for(key, self.records.rows[key], intent, ref)
+        else:
+            item = self.builder.for_intent(row, key, self.builder.selected(row), values.copy(), intent, ref)
         if item is not None:
             items.append(item)
             if first_write:
                 self.records.store(key, None, self.link)
         return True
+
+    cdef bint sends(self, name) except -1:
+        return self.flow.sends(name) if self.builder is None else self.builder.is_sent(name)
 
     # -- confirm
 

@@ -3,8 +3,11 @@ from decimal import Decimal
 from typing import Any, Self, TypeVar, final
 from uuid import UUID
 
-from crdtsync.hub.logs.change_log import Change
-from crdtsync.hub.pages import Finding, Item, Reading
+from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.logs.change_log import Change, ChangedRecord
+from crdtsync.hub.logs.event_log import Entry
+from crdtsync.hub.pages import Arrival, Finding, Item, Origin, Reading
+from crdtsync.hub.spec import Flow
 
 __test__: dict[str, Any]  # Cython makes one in every module
 
@@ -47,7 +50,7 @@ class SettledReader:
         cls,
         records: SettledRows,
         flow: object,
-        maps: dict[str, dict[str, Any]],
+        maps: dict[str, dict[str, Any]] | None,
         changes: list[Change],
         is_valid: Callable[[dict[str, Any]], bool] | None,
         version_min: int,
@@ -56,11 +59,54 @@ class SettledReader:
 
 @final
 class SettledWriter:
-    def __new__(cls, records: SettledRows, flow: object) -> Self: ...
+    def __new__(cls, records: SettledRows, flow: object, builder: ItemBuilder | None) -> Self: ...
     def plan(self, key: str, intent_id: str, items: list[Item]) -> bool: ...
     def confirm(self, item: Item, ref: Any, when: float) -> bool: ...
 
-def is_plain_record(values: object, bytes_max: int) -> bool: ...
+@final
+class Maker:
+    def __new__(cls, kind: type) -> Self: ...
+
+@final
+class ColumnReader:
+    def __new__(
+        cls,
+        flow: Flow,
+        key_column: str,
+        columns: dict[str, str] | None,
+        is_typed: bool,
+        bytes_max: int,
+        finish: Callable[[dict[str, Any]], bool],
+        reading_type: type[Reading],
+    ) -> Self: ...
+    def read(self, arrival: Arrival) -> Reading | None: ...
+
+@final
+class ItemBuilder:
+    def __new__(
+        cls,
+        codec: Codec,
+        unpack: Callable[[bytes], Any],
+        key_column: str,
+        columns: dict[str, str] | None,
+        sends: Callable[[str], bool],
+        write_type: type[Write],
+        item_type: type[Item],
+    ) -> Self: ...
+    def whole_record(self, key: str, packed: bytes | None, id_prefix: str) -> Item | None: ...
+
+def plain_arrival(
+    event: Event, origin: Origin, latest: float, prefix: str, number: int, arrival_type: type[Arrival]
+) -> Arrival | None: ...
+def plain_entry(
+    finding: Finding, codec: Codec, checksum: Callable[[bytes], str], entry_type: type[Entry]
+) -> Entry | None: ...
+def unchanged_since(
+    changes: list[ChangedRecord], rows: list[bytes | None], read_version: Callable[[bytes | None], int]
+) -> list[str]: ...
+def read_events(
+    resource: str, columns: _Columns, rows: Iterable[Sequence[Any]], version: int, own: bool, event_type: type[_Event]
+) -> list[_Event]: ...
 def parse_numeric(text: str) -> Decimal | str: ...
 def parse_uuid(text: str) -> UUID: ...
 def parse_row(columns: _Columns, texts: Sequence[str | None]) -> dict[str, Any]: ...

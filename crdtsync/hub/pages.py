@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Literal
 
 from msgspec import Struct
@@ -57,23 +58,22 @@ class Reading(Struct, gc=False):
     error: Invalid | None = None  # why the event cannot be assigned to records
     values_error: Invalid | None = None  # why it has no `values`.  That counts only if one of its records takes it
 
+    def finding(self, outcome: Outcome, records: Iterable[str] = (), error: Invalid | None = None) -> Finding:
+        return Finding(self.arrival, self.flow, outcome, list(records), error)
+
 
 class Finding(Struct, gc=False):
     """From the stage that finds edits: what a reading meant.  The edits themselves are in the records' links."""
 
-    reading: Reading
+    arrival: Arrival
+    flow: Flow | None  # None in a summary of what the event meant to several flows, or to none
     outcome: Outcome
     records: list[str]  # such as "product:A-1"
     error: Invalid | None = None  # why it is quarantined
+    parts: tuple[Finding, ...] = ()  # of a summary
 
-
-class Summary(Struct, gc=False):
-    """What became of an event in all its flows, for the logs, statistics and traces."""
-
-    arrival: Arrival
-    findings: list[Finding]
-    outcome: Outcome
-    records: list[str]
+    def by_flow(self) -> tuple[Finding, ...]:
+        return self.parts if self.flow is None else (self,)
 
 
 class Item(Struct, gc=False):

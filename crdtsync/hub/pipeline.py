@@ -149,7 +149,7 @@ class Pipeline:
     def work(self) -> Iterator[Work]:
         """A unit of work.  At its end, the records that it touched go through the merge and commit stages."""
         with self.lock:
-            work = Work(self.state, self.layouts)
+            work = Work(self.state, self.layouts, self.committer.is_untouched)
             yield work
             self.committer.post_movements(work)
             for records in work.entities.values():

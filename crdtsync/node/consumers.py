@@ -293,7 +293,7 @@ class Consumer:
         self.reader = FeedReader(local, local.notifier, options)
         self._position = self.reader.position  # after the last batch returned to the caller
         self._changed = threading.Condition(local.store.lock)
-        self._woken = self._closed = False
+        self._woken = self._closed = self._waiting = False
 
     def next(self, timeout: float | None = None) -> ChangeBatch | None:
         """Return the next batch, or None if there is none within `timeout` seconds or the consumer is closed.
@@ -314,8 +314,18 @@ class Consumer:
                 if batch is not None or left <= 0:
                     return self.deliver(batch)
                 with self._local.store.lock:
-                    self._changed.wait_for(lambda: self._woken or self.closed, left)
+                    try:
+                        self._waiting = True
+                        self._changed.wait_for(lambda: self._woken or self.closed, left)
+                    finally:
+                        self._waiting = False
         return None
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether a thread waits in `next`, and nothing but ignored batches has changed since. Any thread may ask."""
+        with self._local.store.lock:
+            return self._waiting and not self._woken
 
     def read(self) -> ChangeBatch | None:
         """Return the reader's next batch. It does not count for `commit` until it is passed to `deliver`."""

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from datetime import date, datetime
+from decimal import Decimal
+from itertools import chain
+from types import NoneType
 from typing import TYPE_CHECKING, Any
+from uuid import UUID
 
 from crdtsync import errors
 from crdtsync.hub.commit.followers import Follower
@@ -17,6 +22,7 @@ if TYPE_CHECKING:
 
 BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
 POSTS_PER_BATCH = 200
+BULK_TYPES = {NoneType, bool, int, float, str, bytes, Decimal, date, datetime, UUID}  # that `update_many` is quick for
 # What `commit` raises if the store cannot hold one of the records.
 REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
 
@@ -25,6 +31,11 @@ class Committer:
     def __init__(self, store: State, change_log: ChangeLog) -> None:
         self._store, self._change_log = store, change_log
         self.followers: dict[str, Follower] = {}  # by the name of their consumer.  Their threads add and remove them
+
+    def is_untouched(self, entity: str) -> bool:
+        """Whether every write by a service to one of an entity's maps has been merged."""
+        followers = list(self.followers.values())
+        return any(each.entity == entity and not each.link and each.consumer.caught_up for each in followers)
 
     def post_movements(self, work: Work) -> None:
         """Write the movements.  They go before the merge, which reads the levels.
@@ -78,8 +89,16 @@ class Committer:
                 self._set_rows(part.rows)
                 if part.delete:
                     bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
-                for key, values in part.updates.items():
-                    _update_map(bucket.map(f"{part.entity}:{key}"), values)
+                self._update_maps(part.entity, part.updates)
+
+    def _update_maps(self, entity: str, updates: dict[str, dict[str, Any]]) -> None:
+        bucket = self._store.bucket
+        kinds = set(map(type, chain.from_iterable(map(dict.values, updates.values()))))
+        if len(updates) > 1 and kinds <= BULK_TYPES:
+            bucket.update_many({f"{entity}:{key}": values for key, values in updates.items()})
+            return
+        for key, values in updates.items():
+            _update_map(bucket.map(f"{entity}:{key}"), values)
 
     def _set_rows(self, rows: PackedRows) -> None:
         bucket = self._store.bucket

@@ -22,16 +22,16 @@ class Follower:
 
     def __init__(self, consumer: Consumer, entity: str, link: str = "", handed_max: int = 0) -> None:
         """`link` is the two-way flow's."""
-        self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
+        self.consumer, self.entity, self.link, self._handed_max = consumer, entity, link, handed_max
         self.handed: deque[str] = deque()  # deliver these before committing the consumer
         self.committed = threading.Event()  # set after each unit of work on the entity
 
     def hand_over(self, work: Work) -> bool:
         """Add the settled records that are due to `handed`.  Returns False if there is no room for them."""
         records = work.entities.get(self.entity)
-        if not self._link or records is None or records.settled is None:
+        if not self.link or records is None or records.settled is None:
             return True
-        due = records.settled.due[self._link]
+        due = records.settled.due[self.link]
         if due and len(self.handed) + len(due) > self._handed_max:
             return False
         self.handed.extend(due)

@@ -80,26 +80,26 @@ class MovementReader:
         """Post what has changed.  Raises Invalid."""
         flow, arrival, event = self._flow, reading.arrival, reading.arrival.event
         if event.erase or (event.deleted and not flow.deletes):
-            return Finding(reading, "ignored", [])
+            return reading.finding("ignored")
         filtered = not event.deleted and not self._route.mapper.matches(event.data)
         undated = arrival.origin.baseline and flow.name in arrival.origin.filling and event.time is None
         try:
             document = self._read(event, LONG_AGO if undated else arrival.time, empty=event.deleted or filtered)
         except Invalid:
             if filtered:
-                return Finding(reading, "filtered", [])
+                return reading.finding("filtered")
             raise
         row_key = state.DOCUMENTS + state.digest(flow.entity, flow.link, self._spec.field, document.id)
         posted = None if (row := work.get(row_key)) is None else Posted.of(row)
         if filtered and posted is None:
-            return Finding(reading, "filtered", [])
+            return reading.finding("filtered")
         if flow.dry_run:
             log.info("%s (dry run) would post %s", flow.name, document.amounts)
-            return Finding(reading, "dry_run", [])
+            return reading.finding("dry_run")
         if posted is not None and (arrival.version, event.current) < (posted.version, posted.current):
-            return Finding(reading, "unchanged", [])
+            return reading.finding("unchanged")
         records = self._post(work, row_key, document, posted, arrival)
-        return Finding(reading, "applied" if records else "unchanged", records)
+        return reading.finding("applied" if records else "unchanged", records)
 
     def _read(self, event: Event, when: float, *, empty: bool) -> Document:
         """`when` dates a document that has no time of its own.  Raises Invalid."""

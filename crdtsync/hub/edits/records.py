@@ -36,20 +36,20 @@ class RecordReader:
         records = [record for key in keys if not (record := work.record(self._flow.entity, key)).merged.erased]
         if event.erase and not self._flow.dry_run:
             _request_erasure(work, records, arrival)
-            return Finding(reading, "applied", [record.name for record in records])
+            return reading.finding("applied", [record.name for record in records])
         gone = event.deleted or event.erase
         if gone:
             records = [record for record in records if not self._was_never_taken(work, record, arrival)]
         if not records:
-            return Finding(reading, "ignored", [])
+            return reading.finding("ignored")
         if reading.values_error is not None:
             raise reading.values_error
         if reading.values is None and not gone:
-            return Finding(reading, "filtered", [])
+            return reading.finding("filtered")
         snapshots = [(record, self._snapshot(work, record, reading)) for record in records]
         snapshots += [(work.record(self._flow.entity, key), {EXISTS: False}) for key in replaced_keys]
         edited = [self._observe(work, record, snapshot, arrival) for record, snapshot in snapshots]
-        return Finding(reading, self._outcome(any(edited)), [record.name for record, _ in snapshots])
+        return reading.finding(self._outcome(any(edited)), [record.name for record, _ in snapshots])
 
     def _outcome(self, edited: bool) -> Outcome:
         if not edited:

@@ -39,7 +39,7 @@ def find_edits(readings: Sequence[Reading], readers: Mapping[str, Reader], work:
 def _load(records: EntityWork, readings: list[Reading]) -> None:
     """Read the store once for the page.  An echo merges nothing, so it does not need its record's map."""
     records.load([reading.key for reading in readings if reading.key is not None])
-    records.load_maps([each.key for each in readings if each.key is not None and not each.arrival.event.own])
+    records.load_maps(each.key for each in readings if each.key is not None and not each.arrival.event.own)
 
 
 def _shortcut(reader: Reader, work: Work) -> Shortcut | None:
@@ -49,12 +49,12 @@ def _shortcut(reader: Reader, work: Work) -> Shortcut | None:
 def _find(reading: Reading, reader: Reader, work: Work) -> Finding:
     arrival = reading.arrival
     if arrival.duplicate:
-        return Finding(reading, "duplicate", [])
+        return reading.finding("duplicate")
     if arrival.event.error or reading.error:
-        return Finding(reading, "quarantined", [], reading.error or Invalid(arrival.event.error))
+        return reading.finding("quarantined", [], reading.error or Invalid(arrival.event.error))
     if reading.filtered:
-        return Finding(reading, "filtered", [])
+        return reading.finding("filtered")
     try:
         return reader.take(work, reading)
     except Invalid as error:
-        return Finding(reading, "quarantined", [], error)
+        return reading.finding("quarantined", [], error)

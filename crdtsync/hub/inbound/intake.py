@@ -14,8 +14,8 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.quarantine import Quarantine
-from crdtsync.hub.inbound.reporting import Reporter
-from crdtsync.hub.mapping.stage import map_page
+from crdtsync.hub.inbound.reporting import Reporter, summarise
+from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
 
@@ -33,6 +33,7 @@ class Intake:
             route for route in pipeline.routes.values() if route.flow.system == system and route.flow.inbound
         ]
         self.filling: set[str] = set()  # see `Origin.filling`
+        self._mappings = [FlowMapping(route.mapper) for route in self.routes]
         self._readers = {route.flow.name: reader_for(pipeline.config, route) for route in self.routes}
         self._quarantine = Quarantine(pipeline, system)
         self._reporter = Reporter(pipeline, system)
@@ -52,16 +53,16 @@ class Intake:
 
     def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> None:
         pipeline = self._pipeline
-        mappers = [route.mapper for route in self.routes if origin.flow in ("", route.flow.name)]
+        mappings = [mapping for mapping in self._mappings if origin.flow in ("", mapping.flow.name)]
         with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
             origin = replace(origin, filling=frozenset(self.filling))
             seen_ids = pipeline.event_log.seen(self._system, [event.id for event in events if event.id])
             arrivals = arrivals_of(events, origin, state.unique_id()[5:], seen_ids)
             spans = pipeline.spans.page(self._system, arrivals) if pipeline.spans and not origin.baseline else None
             with spans or nullcontext(), pipeline.work() as work:
-                readings = map_page(arrivals, mappers)
+                readings = map_page(arrivals, mappings)
                 findings = find_edits(readings, self._readers, work)
-                summaries = self._reporter.summarise(arrivals, findings)
+                summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
                 work.late |= rows or {}
                 if spans:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.logs import dead_letters, queues
-from crdtsync.hub.pages import Arrival, Invalid, Summary
+from crdtsync.hub.pages import Arrival, Finding, Invalid
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow
@@ -37,19 +37,19 @@ class Quarantine:
                 "with `crdtsync hub dlq list`, then replay or drop them."
             )
 
-    def add(self, work: Work, summaries: Sequence[Summary]) -> None:
+    def add(self, work: Work, summaries: Sequence[Finding]) -> None:
         """Add a dead letter for each flow that refused an event, or one for an event that cannot be read at all."""
         for summary in summaries:
             if summary.outcome != "quarantined":
                 continue
-            arrival, findings = summary.arrival, summary.findings
+            arrival, findings = summary.arrival, summary.by_flow()
             if arrival.event.error:
-                flow = findings[0].reading.flow if len(findings) == 1 else None
+                flow = findings[0].flow if len(findings) == 1 else None
                 self._add(work, flow, arrival, Invalid(arrival.event.error))
                 continue
             for finding in findings:
                 if finding.error is not None:
-                    self._add(work, finding.reading.flow, arrival, finding.error)
+                    self._add(work, finding.flow, arrival, finding.error)
 
     def _add(self, work: Work, flow: Flow | None, arrival: Arrival, error: Invalid) -> None:
         event, origin = arrival.event, arrival.origin

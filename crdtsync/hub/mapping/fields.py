@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from crdtsync.hub import codec, compiled
+from crdtsync.hub import codec
 from crdtsync.hub.mapping.values import SIMPLE, converter, plain
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pii import Cipher
@@ -20,14 +20,12 @@ class Fields:
         self.converters = {name: converter(field) for name, field in entity.fields.items()}
         self.personal = frozenset(name for name, field in entity.fields.items() if field.pii)
         self.ledgers = frozenset(name for name, field in entity.fields.items() if field.merge == "ledger")
-        self._typed = {name for name, convert in self.converters.items() if convert is not plain}
+        self.typed = {name for name, convert in self.converters.items() if convert is not plain}
 
     def convert(self, values: dict[str, Any]) -> dict[str, Any]:
         """Convert in place.  Raises Invalid."""
-        if compiled.AVAILABLE and not self._typed and compiled.native.is_plain_record(values, RECORD_BYTES_MAX):
-            return values
         for name, value in values.items():
-            if name not in self._typed and type(value) in SIMPLE:
+            if name not in self.typed and type(value) in SIMPLE:
                 continue
             try:
                 values[name] = self.converters.get(name, plain)(value)

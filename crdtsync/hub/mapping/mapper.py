@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from crdtsync.hub import expressions
@@ -15,6 +15,13 @@ from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.state import KEY_BYTES_MAX
+
+
+class Columns(NamedTuple):
+    """Where a system has a record's key and fields, if each is a top-level column.  Such a flow has compiled stages."""
+
+    key: str
+    fields: dict[str, str] | None  # None: every other column is a field of the same name
 
 
 class Mapper:
@@ -38,6 +45,23 @@ class Mapper:
         self._withheld = {*flow.read_only, *(() if flow.pii else fields.personal)}
         self._names: set[str] = set()  # of the last record that was read; they are valid
         self._sent: set[str] = set()  # the fields that the flow wrote of the last record
+
+    def reading_columns(self) -> Columns | None:
+        """None unless the flow reads plain columns, without a condition or a transform."""
+        if self._only_key is None or self._where or self._transform or self.flow.movements:
+            return None
+        if self._paths:
+            return Columns(self._only_key, self._columns) if self._columns else None
+        declared = {name: name for name in self.fields.converters if name not in self._key_columns}
+        return Columns(self._only_key, declared if self.fields.converters else None)
+
+    def writing_columns(self) -> Columns | None:
+        """None unless the flow writes plain columns, without a transform or personal data."""
+        if self._only_key is None or self._transform_out or self.fields.personal:
+            return None
+        if self._paths:
+            return Columns(self._only_key, self._columns) if self._columns else None
+        return Columns(self._only_key, None)
 
     def _call(self, what: str, call: Callable[..., Any], *arguments: Any) -> Any:
         try:
@@ -99,6 +123,10 @@ class Mapper:
                 return None
             if not isinstance(values, dict):
                 raise Invalid(f"`transform` must return a dict or None, not {type(values).__name__}.")
+        return self.finish(values)
+
+    def finish(self, values: dict[str, Any]) -> dict[str, Any]:
+        """Check the names of mapped fields, and convert their values in place.  Raises Invalid."""
         if not self._names.issuperset(values):
             self._check_names(values)
         return self.fields.convert(values)

@@ -2,19 +2,49 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import Any
 
+from crdtsync.hub import compiled
+from crdtsync.hub.mapping.fields import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.pages import Arrival, Invalid, Reading
 
 
-def map_page(arrivals: Sequence[Arrival], mappers: Sequence[Mapper]) -> list[Reading]:
+class FlowMapping:
+    """Reads arrivals for one flow.  Only one thread at a time may use it."""
+
+    def __init__(self, mapper: Mapper) -> None:
+        self.flow, self._mapper = mapper.flow, mapper
+        self.shortcut: Callable[[Arrival], Reading | None] = lambda arrival: None  # None: it is left to `read`
+        if compiled.AVAILABLE and (columns := mapper.reading_columns()) is not None:
+            is_typed = bool(mapper.fields.typed)
+            self.shortcut = compiled.native.ColumnReader(
+                mapper.flow, columns.key, columns.fields, is_typed, RECORD_BYTES_MAX, self._finishes, Reading
+            ).read
+
+    def read(self, arrival: Arrival) -> Reading:
+        return _read(arrival, self._mapper)
+
+    def _finishes(self, values: dict[str, Any]) -> bool:
+        try:
+            self._mapper.finish(values)
+        except Invalid:
+            return False
+        return True
+
+
+def map_page(arrivals: Sequence[Arrival], flows: Sequence[FlowMapping]) -> list[Reading]:
     """One reading for each arrival and each flow that takes its resource, in order."""
     takers = {
-        resource: [mapper for mapper in mappers if mapper.flow.resource in ("", resource)]
+        resource: [each for each in flows if each.flow.resource in ("", resource)]
         for resource in {arrival.event.resource for arrival in arrivals}
     }
-    return [_read(arrival, mapper) for arrival in arrivals for mapper in takers[arrival.event.resource]]
+    return [
+        taker.shortcut(arrival) or taker.read(arrival)
+        for arrival in arrivals
+        for taker in takers[arrival.event.resource]
+    ]
 
 
 def _read(arrival: Arrival, mapper: Mapper) -> Reading:

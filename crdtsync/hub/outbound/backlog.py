@@ -14,7 +14,7 @@ import time
 from collections import deque
 from typing import NamedTuple
 
-from crdtsync.hub import state
+from crdtsync.hub import compiled, state
 from crdtsync.hub.commit.followers import Follower
 from crdtsync.hub.config.routes import Route, consumer_name
 from crdtsync.hub.logs import cursors
@@ -157,7 +157,7 @@ class _OpenPage(NamedTuple):
     segment: str
     first: int  # the number of its first change
     end: int  # and of the change after its last
-    unread: deque[ChangedRecord]
+    unread: list[ChangedRecord]
 
 
 class LogReader:
@@ -191,7 +191,9 @@ class LogReader:
         """Take the next changes, and move the cursor past them."""
         changes: list[ChangedRecord] = []
         while len(changes) < most and (page := self._page or self._open_page(ends)):
-            changes += [page.unread.popleft() for _ in range(min(most - len(changes), len(page.unread)))]
+            room = most - len(changes)
+            changes += page.unread[:room]
+            del page.unread[:room]
             position = Position(page.first if page.unread else page.end, page.end - len(page.unread))
             self._cursor.positions[page.segment] = position
             self._page = page if page.unread else None
@@ -204,13 +206,15 @@ class LogReader:
                 page = self._log.page(self._cursor.entity, segment, position.page)
                 if page is None:
                     raise FellBehind
-                unread = deque(page.changed_records()[position.next - position.page :])
+                unread = page.changed_records()[position.next - position.page :]
                 return _OpenPage(segment, position.page, position.page + page.count, unread)
         return None
 
     def _latest(self, changes: list[ChangedRecord]) -> list[str]:
         """The keys of those changes that are still their record's last.  A later change delivers any other record."""
         rows = self._store.rows.packed(state.merged_prefix(self._cursor.entity), [change.key for change in changes])
+        if compiled.AVAILABLE:
+            return compiled.native.unchanged_since(changes, rows, read_version)
         return [change.key for change, row in zip(changes, rows, strict=True) if read_version(row) <= change.version]
 
     def commit(self) -> None:

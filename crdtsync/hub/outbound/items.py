@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from crdtsync.hub import codec, compiled
 from crdtsync.hub.connector import Write
 from crdtsync.hub.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.pages import Invalid, Item
 from crdtsync.hub.records.merged import Published
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import ItemBuilder
+
+
+def compiled_builder(mapper: Mapper) -> ItemBuilder | None:
+    """For one batch of a flow that writes plain columns, what builds the items of settled records."""
+    if not compiled.AVAILABLE or (columns := mapper.writing_columns()) is None:
+        return None
+    return compiled.native.ItemBuilder(
+        codec.COMPILED, codec.unpack, columns.key, columns.fields, mapper.sends, Write, Item
+    )
 
 
 def item_for(mapper: Mapper, key: str, record: Published, values: Snapshot | None, changed: Snapshot) -> Item | None:

@@ -9,7 +9,7 @@ from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.outbound.failures import Failures
-from crdtsync.hub.outbound.items import item_for
+from crdtsync.hub.outbound.items import compiled_builder, item_for
 from crdtsync.hub.pages import Invalid, Item, Plan
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import VERSION_STEP, Published
@@ -41,17 +41,23 @@ class OneWay:
         """`force` writes even what was delivered before.  It never asks for reads, so there is no `earlier` plan."""
         # Targets that compare versions or ids must not take a forced write for a repeat.
         extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
+        builder = None if force or self._remembers else compiled_builder(self._mapper)
         items = []
         for key, row in zip(keys, self._rows.packed(state.merged_prefix(self._flow.entity), keys), strict=True):
-            record = read_published(row)
-            if not record.version:
-                continue
-            item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
-            if item is not None:
-                item.write.version += extra
-                item.write.id = f"{self._id}-{state.short_digest(key)}-{item.write.version:x}"
+            id_prefix = f"{self._id}-{state.short_digest(key)}"
+            item = builder.whole_record(key, row, id_prefix) if builder else None
+            if item or (item := self._planned(key, read_published(row), id_prefix, extra, force)):
                 items.append(item)
         return Plan(items)
+
+    def _planned(self, key: str, record: Published, id_prefix: str, extra: int, force: bool) -> Item | None:
+        if not record.version:
+            return None
+        item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
+        if item is not None:
+            item.write.version += extra
+            item.write.id = f"{id_prefix}-{item.write.version:x}"
+        return item
 
     def _item(self, key: str, record: Published) -> Item | None:
         if not record.exists:

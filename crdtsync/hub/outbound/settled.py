@@ -7,14 +7,13 @@ same results as `two_way.py`, which takes whatever they leave.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import compiled, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
 from crdtsync.hub.links.intent import Intent
-from crdtsync.hub.outbound.items import item_for_intent
+from crdtsync.hub.outbound.items import compiled_builder, item_for_intent
 from crdtsync.hub.pages import Invalid, Item
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import EntityWork
@@ -31,8 +30,7 @@ class SettledFlow:
     def __init__(self, route: Route) -> None:
         flow, reader = route.flow, route.reading.flow
         self.link, self.creates = flow.link, flow.creates
-        self.select, self.sends = route.mapper.select, route.mapper.sends
-        self.item_for, self.read_published = partial(item_for_intent, route.mapper), read_published
+        self.sends = route.mapper.sends
         self._route, self._is_dry_run = route, flow.dry_run or reader.dry_run
         # What is written and what is read have the same shape.
         self._is_symmetric = reader is flow and not (flow.transform or flow.transform_out)
@@ -40,7 +38,11 @@ class SettledFlow:
     def _writer(self, records: EntityWork) -> SettledWriter | None:
         if records.settled is None or self._is_dry_run:
             return None
-        return compiled.native.SettledWriter(records.settled, self)
+        return compiled.native.SettledWriter(records.settled, self, compiled_builder(self._route.mapper))
+
+    def item_for(self, key: str, row: bytes, intent: Intent, ref: Any) -> Item | None:
+        """For a flow that has no compiled builder."""
+        return item_for_intent(self._route.mapper, key, read_published(row), intent, ref)
 
     def plan(self, records: EntityWork, keys: Sequence[str], items: list[Item]) -> Sequence[str]:
         """Add the writes of settled records to `items`.  Returns the keys that it leaves."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
@@ -40,14 +40,15 @@ class Post(Struct):
 class EntityWork:
     """The records of one entity in a unit of work."""
 
-    def __init__(self, store: State, entity: str, layout: Layout) -> None:
+    def __init__(self, store: State, entity: str, layout: Layout, *, untouched: bool = False) -> None:
+        """`untouched`: every write by a service to one of the entity's maps has been merged."""
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
         self.expanded: dict[str, Record] = {}
         self.changes: list[Change] = []  # for the change log
         self._store = store
         self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
-        self.maps: dict[str, dict[str, Any]] = {}  # by key; see `load_maps`
+        self.maps: dict[str, dict[str, Any]] | None = None if untouched else {}  # by key; see `load_maps`
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
         if layout.settles and compiled.AVAILABLE:
             self.settled = compiled.native.SettledRows(
@@ -66,9 +67,10 @@ class EntityWork:
                 if row is not None:
                     self._link_rows.setdefault(key, {})[prefix] = row
 
-    def load_maps(self, keys: list[str]) -> None:
+    def load_maps(self, keys: Iterable[str]) -> None:
         """Read the maps of many records in bulk, so that the compiled shortcut can see services' edits."""
-        if self.settled is not None:
+        if self.settled is not None and self.maps is not None:
+            keys = list(keys)
             self.maps.update(zip(keys, self._store.maps([f"{self.entity}:{key}" for key in keys]), strict=True))
 
     def row(self, key: str) -> bytes | None:
@@ -116,8 +118,13 @@ class EntityWork:
 class Work:
     """To change records with it, hold the pipeline's lock.  Operators' tools use one just to read."""
 
-    def __init__(self, store: State, layouts: Mapping[str, Layout] | None = None) -> None:
-        self.state, self._layouts = store, layouts or {}
+    def __init__(
+        self,
+        store: State,
+        layouts: Mapping[str, Layout] | None = None,
+        is_untouched: Callable[[str], bool] = lambda entity: False,
+    ) -> None:
+        self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
         self.entities: dict[str, EntityWork] = {}
         self.before_deletion: dict[str, bytes] = {}  # by the key of their row: links that this page has seen deleted
         self.early: dict[str, Any] = {}  # rows to write before the records, because a repeat of them is harmless
@@ -128,7 +135,7 @@ class Work:
         found = self.entities.get(name)
         if found is None:
             layout = self._layouts.get(name) or Layout(merged_links(self.state.links(name)))
-            found = self.entities[name] = EntityWork(self.state, name, layout)
+            found = self.entities[name] = EntityWork(self.state, name, layout, untouched=self._is_untouched(name))
         return found
 
     def record(self, entity: str, key: str) -> Record:

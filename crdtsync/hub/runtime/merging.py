@@ -80,7 +80,8 @@ def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, work
     worker.succeeded()
     if len(batch) < BATCH_SIZE:
         pipeline.unfollowed.discard(entity)
-        worker.sleep(LINGER if written else LINGER_OWN)
+        if len(batch):  # after ignored batches it waits again at once, which spares the commits from reading maps
+            worker.sleep(LINGER if written else LINGER_OWN)
 
 
 def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:

@@ -11,7 +11,7 @@ from crdtsync.hub import state
 from crdtsync.hub.connector import Event
 from crdtsync.hub.logs import queues
 from crdtsync.hub.merge.merger import Merger
-from crdtsync.hub.pages import Arrival, Summary
+from crdtsync.hub.pages import Arrival, Finding
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
@@ -115,7 +115,7 @@ class PageSpans:
                 fail(span, kind.__name__)
             span.end()
 
-    def describe(self, summaries: Sequence[Summary]) -> None:
+    def describe(self, summaries: Sequence[Finding]) -> None:
         """Record what became of each event.  The spans of echoes and of the overlap of polls are dropped."""
         pairs, self._spans = list(zip(self._spans, summaries, strict=True)), []
         for span, summary in pairs:
@@ -125,8 +125,8 @@ class PageSpans:
                 self._describe(span, summary)
                 self._spans.append(span)
 
-    def _describe(self, span: Span, summary: Summary) -> None:
-        flows = [finding.reading.flow for finding in summary.findings]
+    def _describe(self, span: Span, summary: Finding) -> None:
+        flows = [finding.flow for finding in summary.by_flow() if finding.flow]
         span.set_attributes(
             {
                 "crdtsync.system": self._system,
@@ -138,7 +138,7 @@ class PageSpans:
             }
         )
         if summary.outcome == "quarantined":
-            refusing = [each.reading.flow.name for each in summary.findings if each.outcome == "quarantined"]
+            refusing = [each.flow.name for each in summary.by_flow() if each.flow and each.outcome == "quarantined"]
             for attributes in [{"crdtsync.flow": name} for name in refusing] or [{}]:
                 span.add_event("quarantined", attributes)
             fail(span, "quarantined")

@@ -97,7 +97,7 @@ def test_a_wrong_field_of_an_event_is_named(fields, message):
         (check_page, (Page(None), "scan"), "`scan` yielded a Page whose `events` is None"),
         (check_page, (Page([{"id": PERSONAL}]), "scan"), "a dict in place of an Event"),
         (check_page, (Page([], {PERSONAL}), "poll"), "`position`, a set, cannot be stored"),
-        (check_page, (Page([], {(1, 2): PERSONAL}), "poll"), "`position`, a dict, cannot be stored"),
+        (check_page, (Page([], {"after": {PERSONAL}}), "poll"), "`position`, a dict, cannot be stored"),
         (check_page, (Page(total="7"), "scan"), "`total` is a str"),
         (check_events, (None, "fetch"), "`fetch` returned None. It must be a list"),
         (check_events, ((event for event in ()), "fetch"), "`fetch` returned a generator"),

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from crdtsync.hub import compiled
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
@@ -55,6 +56,10 @@ class Source:
 
     def read(self, rows: Iterable[Sequence[Any]], version: int, *, own: bool = False) -> list[Event]:
         """The events for rows that a query returned as text."""
-        resource, columns, parse_row = self.resource, self.table.parsers, values.parse_row
-        events = [Event(resource, parse_row(columns, texts), False, "", None, version, True, own) for texts in rows]
+        resource, columns = self.resource, self.table.parsers
+        if compiled.AVAILABLE:
+            events = compiled.native.read_events(resource, columns, rows, version, own, Event)
+        else:
+            parsed = (values.parse_row(columns, texts) for texts in rows)
+            events = [Event(resource, data, version=version, current=True, own=own) for data in parsed]
         return events if self.plain else [self.complete(event) for event in events]

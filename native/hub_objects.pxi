@@ -1,0 +1,60 @@
+# Makes instances of the connector interface's dataclasses, whose `__init__` takes longer than the rest of a stage.
+
+cdef extern from "structmember.h":
+    int T_OBJECT_EX
+    ctypedef struct PyMemberDef:
+        int type
+        Py_ssize_t offset
+
+cdef extern from "Python.h":
+    ctypedef struct PyMemberDescrObject:
+        PyMemberDef* d_member
+    object PyType_GenericAlloc(PyTypeObject* kind, Py_ssize_t items)
+
+cdef enum:
+    SLOTS_MAX = 32
+
+
+@cython.final
+cdef class Maker:
+    """For a dataclass with slots and no `__post_init__`."""
+
+    cdef object kind
+    cdef tuple defaults
+    cdef Py_ssize_t count
+    cdef Py_ssize_t offsets[SLOTS_MAX]
+
+    def __cinit__(self, kind):
+        fields = _dataclasses.fields(kind)
+        if len(fields) > SLOTS_MAX or hasattr(kind, "__post_init__"):
+            raise TypeError(f"{kind.__name__} has too many fields, or a __post_init__")
+        self.kind, self.count = kind, len(fields)
+        self.defaults = tuple([field.default for field in fields])
+        for index, field in enumerate(fields):
+            slot = getattr(kind, field.name)
+            if type(slot) is not _types.MemberDescriptorType or (<PyMemberDescrObject*>slot).d_member.type != T_OBJECT_EX:
+                raise TypeError(f"{kind.__name__}.{field.name} is not a slot")
+            self.offsets[index] = (<PyMemberDescrObject*>slot).d_member.offset
+
+    cdef object make(self, tuple first):
+        """Like `kind(*first)`. The fields that `first` leaves out must have plain defaults."""
+        cdef Py_ssize_t index
+        made = PyType_GenericAlloc(<PyTypeObject*>self.kind, 0)
+        for index in range(self.count):
+            value = first[index] if index < len(first) else self.defaults[index]
+            if value is MISSING:
+                raise TypeError(f"Field {index} of {self.kind.__name__} needs a value")
+            Py_INCREF(value)
+            (<PyObject**>(<char*><PyObject*>made + self.offsets[index]))[0] = <PyObject*>value
+        return made
+
+
+cdef object MISSING = _dataclasses.MISSING
+cdef dict MAKERS = {}
+
+
+cdef Maker maker_of(kind):
+    maker = MAKERS.get(kind)
+    if maker is None:
+        maker = MAKERS[kind] = Maker(kind)
+    return <Maker>maker
