@@ -100,8 +100,24 @@ cdef class SettledWriter:
 
     # -- confirm
 
-    def confirm(self, item, ref, when):
-        """Note that the system has stored an item's values unchanged. Returns whether the record was taken."""
+    def confirm(self, item, result, bint symmetric, double now):
+        """Note a result if it says that the system has stored the item's values unchanged. Returns whether it did.
+
+        `symmetric`: the flow reads the same shape that it writes.
+        """
+        event = result.event
+        if result.status != "ok":
+            return False
+        if event is None:
+            return self.note_stored(item, None, now)
+        if event.deleted or event.aliases:
+            return False
+        if not (symmetric and includes(event.data, item.write.changed)) and not self.flow.is_stored_unchanged(item, event):
+            return False
+        time = event.time
+        return self.note_stored(item, event.ref, time if time is not None and time <= now else now)
+
+    cdef bint note_stored(self, item, ref, when) except -1:
         cdef Row row = self.row
         cdef int link
         write, intent = item.write, item.intent
@@ -155,3 +171,13 @@ cdef class SettledWriter:
                 cell.pending, cell.pending_time = field.given, time
                 cell.parts |= PENDING
         return True
+
+
+cdef bint includes(data, part) except -1:
+    """Whether both are dicts, and the first has all items of the second."""
+    if type(data) is not dict or type(part) is not dict:
+        return False
+    for name, value in (<dict>part).items():
+        if (<dict>data).get(name, data) != value:
+            return False
+    return True

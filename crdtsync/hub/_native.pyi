@@ -3,7 +3,7 @@ from decimal import Decimal
 from typing import Any, Self, TypeVar, final
 from uuid import UUID
 
-from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.logs.change_log import Change, ChangedRecord
 from crdtsync.hub.logs.event_log import Entry
 from crdtsync.hub.pages import Arrival, Finding, Item, Origin, Reading
@@ -61,7 +61,7 @@ class SettledReader:
 class SettledWriter:
     def __new__(cls, records: SettledRows, flow: object, builder: ItemBuilder | None) -> Self: ...
     def plan(self, key: str, intent_id: str, items: list[Item]) -> bool: ...
-    def confirm(self, item: Item, ref: Any, when: float) -> bool: ...
+    def confirm(self, item: Item, result: Result, symmetric: bool, now: float) -> bool: ...
 
 @final
 class Maker:

@@ -32,13 +32,13 @@ class Reporter:
         self._keeps_payloads = not connector_class(pipeline.config.systems[system].type).marks_own_writes
 
     def log(self, origin: Origin, summaries: Sequence[Finding]) -> None:
-        """Call it once the page is stored.  A backfill, and the overlap of polls, would only fill the log."""
+        """Call it once the page is stored.  Backfills, polls' overlap and marked echoes would only fill the log."""
         if origin.baseline:
             logged = [summary for summary in summaries if summary.outcome == "quarantined"]
         elif origin.kind == "poll":
             logged = [summary for summary in summaries if summary.outcome in ("quarantined", "applied")]
         else:
-            logged = list(summaries)
+            logged = [each for each in summaries if each.outcome != "unchanged" or not each.arrival.event.own]
         ids = [id for summary in summaries if (id := summary.arrival.event.id) and not summary.arrival.duplicate]
         self._pipeline.event_log.append(self._system, origin.received, self._entries(logged), ids)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import compiled, state
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Result
+from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.outbound.items import compiled_builder, item_for_intent
 from crdtsync.hub.pages import Invalid, Item
@@ -55,25 +55,15 @@ class SettledFlow:
         """Note the results of settled records.  Returns for each item whether it was taken."""
         if (writer := self._writer(records)) is None:
             return [False] * len(items)
-        return [
-            result.status == "ok" and self._confirm(writer, item, result, now)
-            for item, result in zip(items, results, strict=True)
-        ]
+        confirm, symmetric = writer.confirm, self._is_symmetric
+        return [confirm(item, result, symmetric, now) for item, result in zip(items, results, strict=True)]
 
-    def _confirm(self, writer: SettledWriter, item: Item, result: Result, now: float) -> bool:
-        event = result.event
-        if event is None:
-            return writer.confirm(item, None, now)
-        if event.deleted or event.aliases:
+    def is_stored_unchanged(self, item: Item, event: Event) -> bool:
+        """Whether the record that the system has returned has an item's values, and not its own form of them."""
+        try:
+            values = self._route.reading.read(event.data)
+        except Invalid:
             return False
-        if not (self._is_symmetric and item.write.changed.items() <= event.data.items()):
-            try:
-                values = self._route.reading.read(event.data)
-            except Invalid:
-                return False
-            if (
-                values is None
-                or not item.values.items() <= self._route.mapper.fields.seal(item.write.key, values).items()
-            ):
-                return False  # the system has its own form of a value
-        return writer.confirm(item, event.ref, now if event.time is None else min(event.time, now))
+        if values is None:
+            return False
+        return item.values.items() <= self._route.mapper.fields.seal(item.write.key, values).items()
