@@ -94,6 +94,12 @@ ARROWS = {
     "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths
     "sim": {"devtools.sim"},  # likewise
 }
+# Within the hub, a folder or module imports only those before it.  The first line is shared by all.
+HUB_LAYERS = [
+    "__init__ _native codec compiled connector connector_faults expressions jsontext pii spec state units tracing",
+    "connectors", "links", "pages", "mapping", "logs", "config", "records", "merge", "edits", "commit", "pipeline",
+    "worker", "inbound", "outbound", "runtime.roles", "operations", "upkeep", "runtime",
+]  # fmt: skip
 # Below the engine there is no world: time and randomness are passed in.
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}
 # `import crdtsync` and what embeds it stay light.
@@ -173,6 +179,22 @@ def test_imports_follow_the_arrows(path: Path) -> None:
         else:
             may = ARROWS.get(within, ARROWS[me])
             assert name.split(".")[0] == me or covered(name, may), f"{path} imports crdtsync.{name}"
+
+
+def hub_layer(name: str) -> int:
+    inner = name.removeprefix("hub").removeprefix(".") or "__init__"
+    return next((number for number, layer in enumerate(HUB_LAYERS) if covered(inner, set(layer.split()))), 0)
+
+
+def test_the_hubs_folders_import_in_one_direction() -> None:
+    wrong = [
+        f"{dotted(path)} imports {name}"
+        for path in modules()
+        if hub_layer(dotted(path)) > 0 and dotted(path).startswith("hub.")
+        for kind, name in imports(path)
+        if kind == "ours" and name.startswith("hub.") and hub_layer(name) > hub_layer(dotted(path))
+    ]
+    assert not wrong
 
 
 @pytest.mark.parametrize("path", modules(), ids=dotted)
