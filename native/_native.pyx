@@ -23,11 +23,12 @@ from posix.time cimport CLOCK_REALTIME, clock_gettime, timespec
 from posix.unistd cimport fdatasync, pwrite
 
 from buffer cimport (
-    Buffer, VARINT_MAX, close_buffer, open_buffer, put, put_byte, put_bytes, reserve, set_count, taken, varint_size,
+    Buffer, PyMem_RawFree, PyMem_RawMalloc, PyMem_RawRealloc, VARINT_MAX, close_buffer, open_buffer, out_of_memory, put,
+    put_byte, put_bytes, reserve, set_count, taken, varint_size,
 )
 from cursor cimport Cursor, fail, skim, take
 from dicts cimport DICT_PROBES, bytes_hash, dict_entry, dict_probe, hint, hint_object
-from xxh3 cimport HASHED_LEAST, HASHED_MOST, Hash, xxh3_128
+from xxh3 cimport HASHED_LEAST, Hash, xxh3_128
 
 cdef extern from "Python.h":
     Py_ssize_t PyDict_GET_SIZE(object held)

@@ -64,7 +64,7 @@ def batch_registers(backend, verb, keys, values):
     return note_operations(batch, handles, operations, size)
 
 
-def batch_records(backend, records):
+def batch_records(backend, records, FastRecords fast not None):
     cdef Handles handles = handles_of(backend)
     cdef BatchState batch = batch_of(handles)
     cdef list operations = []
@@ -75,11 +75,20 @@ def batch_records(backend, records):
         return False
     for key, record in (<dict>records).items():
         place = handles.recent.make(key, b"m")
-        fields = None if place is None else packed_fields(backend, place, record, &weight)
-        size += weight
-        if fields is None or size > batch.bytes_max:
+        if place is None:
             return False
-        operations.append(operation_of(RECORD_VERB, place, fields))
+        fields = packed_fields(backend, place, record, &weight)
+        if fields is not None:
+            operations.append(operation_of(RECORD_VERB, place, fields))
+            size += weight
+        elif assignments := fast.operations(backend, place, record):
+            operations += assignments
+            for _, _, payload in assignments:
+                size += OPERATION_BYTES + len(payload)
+        else:
+            return False
+        if size > batch.bytes_max:
+            return False
     return note_operations(batch, handles, operations, size)
 
 

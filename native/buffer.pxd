@@ -1,9 +1,13 @@
 # An output buffer that starts on the stack and grows on the heap. Call `reserve` before any `put`.
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
 from libc.stdint cimport uint64_t
 from libc.string cimport memcpy, memmove
+
+cdef extern from "Python.h":  # unlike PyMem_Malloc, these do not need the GIL
+    void* PyMem_RawMalloc(size_t size) nogil
+    void* PyMem_RawRealloc(void* held, size_t size) nogil
+    void PyMem_RawFree(void* held) nogil
 
 cdef enum:
     VARINT_MAX = 10  # bytes of the longest varint
@@ -17,18 +21,22 @@ cdef struct Buffer:
     unsigned char stack[512]
 
 
-cdef inline void open_buffer(Buffer* out) noexcept:
+cdef inline int out_of_memory() except -1 with gil:
+    raise MemoryError
+
+
+cdef inline void open_buffer(Buffer* out) noexcept nogil:
     out.data = out.stack
     out.size = 0
     out.room = STACK_ROOM
 
 
-cdef inline void close_buffer(Buffer* out) noexcept:
+cdef inline void close_buffer(Buffer* out) noexcept nogil:
     if out.data != out.stack:
-        PyMem_Free(out.data)
+        PyMem_RawFree(out.data)
 
 
-cdef inline int reserve(Buffer* out, Py_ssize_t more) except -1:
+cdef inline int reserve(Buffer* out, Py_ssize_t more) except -1 nogil:
     """Make room for `more` bytes."""
     cdef Py_ssize_t room
     cdef unsigned char* data
@@ -36,13 +44,13 @@ cdef inline int reserve(Buffer* out, Py_ssize_t more) except -1:
         return 0
     room = 2 * out.room if 2 * out.room > out.size + more else out.size + more
     if out.data == out.stack:
-        data = <unsigned char*>PyMem_Malloc(room)
+        data = <unsigned char*>PyMem_RawMalloc(room)
         if data != NULL:
             memcpy(data, out.stack, out.size)
     else:
-        data = <unsigned char*>PyMem_Realloc(out.data, room)
+        data = <unsigned char*>PyMem_RawRealloc(out.data, room)
     if data == NULL:
-        raise MemoryError
+        return out_of_memory()
     out.data = data
     out.room = room
     return 0

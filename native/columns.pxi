@@ -241,15 +241,15 @@ cdef int move_dots(Buffer* out, Walk walk, object positions) except -1:
     return 0
 
 
-cdef int collect_dots(Dots* dots, Walk walk) except -1:
+cdef int collect_dots(Dots* dots, Walk walk) except -1 nogil:
     """Copy the entries of a walk into an array, which `free_dots` frees."""
     cdef Dot* dot
     dots.size = <Py_ssize_t>walk.left
     dots.items = dots.stack
     if dots.size > STACK_DOTS:
-        dots.items = <Dot*>PyMem_Malloc(<size_t>dots.size * sizeof(Dot))
+        dots.items = <Dot*>PyMem_RawMalloc(<size_t>dots.size * sizeof(Dot))
         if dots.items == NULL:
-            raise MemoryError
+            return out_of_memory()
     dot = dots.items
     while step(&walk):
         dot.actor = walk.actor
@@ -260,9 +260,9 @@ cdef int collect_dots(Dots* dots, Walk walk) except -1:
     return 0
 
 
-cdef inline void free_dots(Dots* dots) noexcept:
+cdef inline void free_dots(Dots* dots) noexcept nogil:
     if dots.items != dots.stack:
-        PyMem_Free(dots.items)
+        PyMem_RawFree(dots.items)
 
 
 ctypedef int (*Compare)(const void*, const void*) noexcept nogil

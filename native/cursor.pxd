@@ -10,12 +10,12 @@ cdef struct Cursor:
     Py_ssize_t end
 
 
-cdef inline int fail(const char* what, Py_ssize_t offset) except -1:
+cdef inline int fail(const char* what, Py_ssize_t offset) except -1 with gil:
     PyErr_Format(ValueError, b"%s at offset %zd", what, offset)
     return -1
 
 
-cdef inline int take_long(Cursor* cursor, uint64_t* value) except -1:
+cdef inline int take_long(Cursor* cursor, uint64_t* value) except -1 nogil:
     """Read a varint of any length."""
     cdef Py_ssize_t start = cursor.at
     cdef uint64_t result = 0
@@ -38,7 +38,7 @@ cdef inline int take_long(Cursor* cursor, uint64_t* value) except -1:
     return fail(b"varint is too large", start)
 
 
-cdef inline int take(Cursor* cursor, uint64_t* value) except -1:
+cdef inline int take(Cursor* cursor, uint64_t* value) except -1 nogil:
     """Read a varint and advance the cursor. Raises ValueError if it is truncated, not minimal or too large."""
     if 0 <= cursor.at < cursor.end and cursor.data[cursor.at] < 0x80:
         value[0] = cursor.data[cursor.at]

@@ -16,28 +16,36 @@ def rows_digest(list rows not None):
             parse(image, &row)
             if dead(&row):
                 continue
-            put_hashed(&out, key, &row)
-            add_hash(&total, hash_of(&out))
+            if key is None:
+                raise TypeError("row key must be bytes")
+            add_row_hash(&total, &out, block_text(key), &row)
     finally:
         close_buffer(&out)
     return <object>total.high << 64 | <object>total.low
 
 
-cdef inline void add_hash(Hash* total, Hash hash) noexcept nogil:
+cdef int add_row_hash(Hash* total, Buffer* scratch, BlockText key, const Image* row) except -1 nogil:
+    """Add the hash of a live row to `total`."""
+    cdef Hash hash
+    put_hashed(scratch, key, row)
+    if scratch.size >= HASHED_LEAST:
+        hash = xxh3_128(scratch.data, <uint64_t>scratch.size)
+    else:
+        hash_by_library(scratch, &hash)
     total.low += hash.low
     total.high += hash.high + (total.low < hash.low)
+    return 0
 
 
-cdef Hash hash_of(const Buffer* out) except *:
-    """Hash the buffer's content."""
-    cdef Hash hash
-    cdef bytes hashed
-    if HASHED_LEAST <= out.size <= HASHED_MOST:
-        return xxh3_128(out.data, <uint64_t>out.size)
-    hashed = _xxh3_128_digest(PyBytes_FromStringAndSize(<char*>out.data, out.size))
+cdef int hash_by_library(const Buffer* content, Hash* hash) except -1 with gil:
+    cdef bytes hashed = _xxh3_128_digest(PyBytes_FromStringAndSize(<char*>content.data, content.size))
     hash.low = big_endian(hashed, 8)
     hash.high = big_endian(hashed, 0)
-    return hash
+    return 0
+
+
+cdef int fail_short_key() except -1 with gil:
+    raise ValueError("row key of a cell is too short")
 
 
 cdef inline uint64_t big_endian(bytes data, Py_ssize_t at) noexcept:
@@ -49,20 +57,17 @@ cdef inline uint64_t big_endian(bytes data, Py_ssize_t at) noexcept:
     return value
 
 
-cdef int put_hashed(Buffer* out, bytes key, const Image* row) except -1:
+cdef int put_hashed(Buffer* out, BlockText key, const Image* row) except -1 nogil:
     """Write the hash input of one row: its key without a cell's actor, and its content."""
-    cdef Py_ssize_t size
-    if key is None:
-        raise TypeError("row key must be bytes")
-    size = PyBytes_GET_SIZE(key)
+    cdef Py_ssize_t size = key.size
     if row.kind == CELL:
         if size < TAIL:
-            raise ValueError("row key of a cell is too short")
+            return fail_short_key()
         size -= TAIL
     out.size = 0
     reserve(out, size + row.size + 6 * VARINT_MAX)
     put(out, <uint64_t>size)
-    put_bytes(out, <const unsigned char*>PyBytes_AS_STRING(key), size)
+    put_bytes(out, key.data, size)
     if row.kind == CELL:
         put(out, row.cell.seq)
         put(out, row.cell.p)
@@ -80,7 +85,7 @@ cdef int put_hashed(Buffer* out, bytes key, const Image* row) except -1:
     return 0
 
 
-cdef int put_dots(Buffer* out, const Image* row) except -1:
+cdef int put_dots(Buffer* out, const Image* row) except -1 nogil:
     cdef Dots dots
     cdef Dot* dot
     cdef Py_ssize_t number

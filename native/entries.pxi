@@ -19,6 +19,7 @@ cdef struct Fresh:
     unsigned char* value
 
 
+@cython.final
 cdef class Entries:
     cdef Entry* entries
     cdef unsigned char* data
@@ -28,8 +29,8 @@ cdef class Entries:
     cdef size_t space
 
     def __dealloc__(self):
-        PyMem_Free(self.entries)
-        PyMem_Free(self.data)
+        PyMem_RawFree(self.entries)
+        PyMem_RawFree(self.data)
 
     def __len__(self):
         return self.size
@@ -83,6 +84,32 @@ cdef class Entries:
             at = <const char*>self.data + entry.at
             yield PyBytes_FromStringAndSize(at, entry.key), PyBytes_FromStringAndSize(at + entry.key, entry.value)
 
+    def select(self, list ranges not None):
+        cdef Entries selected = Entries()
+        cdef Py_ssize_t number, count = PyList_GET_SIZE(ranges)
+        cdef Py_ssize_t* bounds = <Py_ssize_t*>PyMem_RawMalloc((2 * count + 1) * sizeof(Py_ssize_t))
+        if bounds == NULL:
+            raise MemoryError
+        try:
+            for number in range(count):
+                bounds[2 * number], bounds[2 * number + 1] = ranges[number].start, ranges[number].stop
+            with nogil:
+                for number in range(count):
+                    selected.copy(self, max(bounds[2 * number], 0), min(bounds[2 * number + 1], self.size))
+        finally:
+            PyMem_RawFree(bounds)
+        return selected
+
+    cdef int copy(self, Entries other, Py_ssize_t start, Py_ssize_t stop) except -1 nogil:
+        cdef Py_ssize_t number
+        cdef const Entry* entry
+        cdef Fresh at
+        for number in range(start, stop):
+            entry = &other.entries[number]
+            self.make(entry.key, entry.value, &at)
+            memcpy(at.key, other.data + entry.at, <size_t>entry.key + entry.value)
+        return 0
+
     cdef int put(self, bytes key, bytes value) except -1:
         cdef Fresh at
         if key is None or value is None:
@@ -92,12 +119,12 @@ cdef class Entries:
         memcpy(at.value, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
         return 0
 
-    cdef int make(self, Py_ssize_t key, Py_ssize_t value, Fresh* at) except -1:
+    cdef int make(self, Py_ssize_t key, Py_ssize_t value, Fresh* at) except -1 nogil:
         """Allocate an entry. It counts immediately, so nothing may fail before the caller has filled it."""
         cdef Entry* entry
         cdef size_t more = <size_t>key + <size_t>value
         if more > <size_t>0xFFFFFFFF:
-            raise OverflowError("key and value are too long")
+            return fail_too_long()
         if self.size == self.room or self.used + more > self.space:
             self.grow(more)
         entry = &self.entries[self.size]
@@ -111,23 +138,27 @@ cdef class Entries:
         self.used += more
         return 0
 
-    cdef int grow(self, size_t more) except -1:
+    cdef int grow(self, size_t more) except -1 nogil:
         cdef Py_ssize_t room = max(2 * self.room, BLOCK_LEAST)
         cdef size_t space = max(2 * self.space, self.used + more, <size_t>BLOCK_LEAST * BLOCK_LEAST)
         cdef void* held
         if self.size == self.room:
-            held = PyMem_Realloc(self.entries, <size_t>room * sizeof(Entry))
+            held = PyMem_RawRealloc(self.entries, <size_t>room * sizeof(Entry))
             if held == NULL:
-                raise MemoryError
+                return out_of_memory()
             self.entries = <Entry*>held
             self.room = room
         if self.data == NULL or self.used + more > self.space:  # even an empty key needs an address
-            held = PyMem_Realloc(self.data, space)
+            held = PyMem_RawRealloc(self.data, space)
             if held == NULL:
-                raise MemoryError
+                return out_of_memory()
             self.data = <unsigned char*>held
             self.space = space
         return 0
+
+
+cdef int fail_too_long() except -1 with gil:
+    raise OverflowError("key and value are too long")
 
 
 cdef inline int compared(const unsigned char* x, size_t x_size, const unsigned char* y, size_t y_size) noexcept nogil:

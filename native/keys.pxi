@@ -70,6 +70,23 @@ def keys_named(list keys not None, dict names not None):
     return found
 
 
+def keys_between(list keys not None, Py_ssize_t first, bytes start not None, bytes stop not None, Py_ssize_t most):
+    """Return the first `most` keys from index `first` on with start <= key < stop."""
+    cdef list found = []
+    cdef Py_ssize_t number = max(first, 0)
+    cdef bytes key
+    while number < PyList_GET_SIZE(keys) and PyList_GET_SIZE(found) < most:
+        if number + DICT_PROBES < PyList_GET_SIZE(keys):
+            hint_object(PyList_GET_ITEM(keys, number + DICT_PROBES))
+        key = keys[number]
+        if key is None:
+            raise TypeError("row key must be bytes")
+        if text_order(block_text(start), block_text(key)) <= 0 and text_order(block_text(key), block_text(stop)) < 0:
+            found.append(key)
+        number += 1
+    return found
+
+
 cdef struct Place:
     # A parsed row key.
     int kind  # the kind that its row must have

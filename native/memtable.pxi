@@ -173,6 +173,8 @@ def layer_put(
         old = before[number]
         if not same_name:
             name, noted = UNCACHED_NAME if not cached or uncached[number % DICT_PROBES] else name_of(key), False
+            if name and number + 1 < count and has_name_of(keys[number + 1], key) and objects.forget_absent(name):
+                name = UNCACHED_NAME
         if pending is not None or cached:
             found = PyDict_GetItemWithError(rows, key)
             if found != NULL:

@@ -446,6 +446,14 @@ cdef class ObjectCache:
                 uncached[which[at]] = entries[at] == NULL
         return 0
 
+    cdef bint forget_absent(self, str name) except -1:
+        """Drop a key's entry if it has no rows. Adding a new record's rows one by one would copy it for each."""
+        cdef _Cached entry = self.entries.get(name)
+        if entry is None or entry.packed is None or PyBytes_GET_SIZE(entry.packed):
+            return False
+        self.remove(entry)
+        return True
+
     cdef void installed(self, str name, bytes rowkey, bytes before, bytes image) noexcept:
         """Update the cache for a row that changed in the active memtable. `name` is its key name, or None if unknown.
 

@@ -199,10 +199,15 @@ cdef bytes with_cell(const Image* row, uint64_t actor, uint64_t seq):
 cdef bytes with_latest(const Image* row, const Latest* latest):
     """Return the row after the write `latest`."""
     cdef Buffer out
+    cdef bytes image
     open_buffer(&out)
     try:
-        begin(&out, row, latest.actor, latest.seq, 6 * VARINT_MAX + latest.length)
-        put_latest(&out, latest)
-        return taken(&out)
+        begin(&out, row, latest.actor, latest.seq, 6 * VARINT_MAX)
+        put_latest_head(&out, latest)
+        image = PyBytes_FromStringAndSize(NULL, out.size + latest.length)
+        memcpy(PyBytes_AS_STRING(image), out.data, out.size)
+        if latest.length:  # an empty payload has no address
+            memcpy(PyBytes_AS_STRING(image) + out.size, latest.payload, latest.length)
+        return image
     finally:
         close_buffer(&out)

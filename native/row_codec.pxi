@@ -129,7 +129,7 @@ cdef int parse_context(bytes data, Image* image) except -1:
     return parse_head(&cursor, image)
 
 
-cdef int parse_at(const unsigned char* data, Py_ssize_t size, Image* image) except -1:
+cdef int parse_at(const unsigned char* data, Py_ssize_t size, Image* image) except -1 nogil:
     cdef Cursor cursor
     cursor.data = data
     cursor.at = 0
@@ -146,16 +146,20 @@ cdef int parse_at(const unsigned char* data, Py_ssize_t size, Image* image) exce
     return 0
 
 
-cdef int parse_kind(const unsigned char* data, Py_ssize_t size) except -1:
+cdef int fail_unknown(const char* what, int value, Py_ssize_t offset) except -1 with gil:
+    PyErr_Format(ValueError, b"unknown %s %d at offset %zd", what, value, offset)
+    return -1
+
+
+cdef int parse_kind(const unsigned char* data, Py_ssize_t size) except -1 nogil:
     if size == 0:
         return fail(b"image is empty", 0)
     if data[0] > CELL:
-        PyErr_Format(ValueError, b"unknown row kind %d at offset 0", <int>data[0])
-        return -1
+        return fail_unknown(b"row kind", data[0], 0)
     return data[0]
 
 
-cdef int parse_head(Cursor* cursor, Image* image) except -1:
+cdef int parse_head(Cursor* cursor, Image* image) except -1 nogil:
     cdef uint64_t number, actor, seq, previous = 0
     image.data = cursor.data
     image.size = cursor.end
@@ -173,7 +177,9 @@ cdef int parse_head(Cursor* cursor, Image* image) except -1:
     return 0
 
 
-cdef inline int parse_dot(Cursor* cursor, bint follows, uint64_t previous, uint64_t* actor, uint64_t* seq) except -1:
+cdef inline int parse_dot(
+    Cursor* cursor, bint follows, uint64_t previous, uint64_t* actor, uint64_t* seq
+) except -1 nogil:
     cdef Py_ssize_t start = cursor.at
     take(cursor, actor)
     if actor[0] > ACTOR_MAX:
@@ -186,7 +192,7 @@ cdef inline int parse_dot(Cursor* cursor, bint follows, uint64_t previous, uint6
     return 0
 
 
-cdef inline int parse_payload(Cursor* cursor, const unsigned char** payload, Py_ssize_t* length) except -1:
+cdef inline int parse_payload(Cursor* cursor, const unsigned char** payload, Py_ssize_t* length) except -1 nogil:
     cdef Py_ssize_t start = cursor.at
     cdef uint64_t size
     take(cursor, &size)
@@ -198,7 +204,7 @@ cdef inline int parse_payload(Cursor* cursor, const unsigned char** payload, Py_
     return 0
 
 
-cdef int parse_live(Cursor* cursor, Image* image) except -1:
+cdef int parse_live(Cursor* cursor, Image* image) except -1 nogil:
     cdef uint64_t number, actor, seq, previous = 0
     cdef Py_ssize_t start, length
     cdef const unsigned char* payload
@@ -216,7 +222,7 @@ cdef int parse_live(Cursor* cursor, Image* image) except -1:
     return 0
 
 
-cdef int parse_latest(Cursor* cursor, Image* image) except -1:
+cdef int parse_latest(Cursor* cursor, Image* image) except -1 nogil:
     cdef Latest* latest = &image.latest
     cdef Py_ssize_t start = cursor.at
     cdef unsigned char flags
@@ -228,8 +234,7 @@ cdef int parse_latest(Cursor* cursor, Image* image) except -1:
         return fail(b"flags are cut off", cursor.at)
     flags = cursor.data[cursor.at]
     if flags > EXPIRES:
-        PyErr_Format(ValueError, b"unknown flags %d at offset %zd", <int>flags, cursor.at)
-        return -1
+        return fail_unknown(b"flags", flags, cursor.at)
     cursor.at += 1
     latest.deleted = flags == DELETED
     latest.expiry = 0
@@ -245,7 +250,7 @@ cdef int parse_latest(Cursor* cursor, Image* image) except -1:
     return 0
 
 
-cdef int parse_cell(Cursor* cursor, Image* image) except -1:
+cdef int parse_cell(Cursor* cursor, Image* image) except -1 nogil:
     cdef Cell* cell = &image.cell
     cdef Py_ssize_t body = cursor.at
     take(cursor, &cell.owner)
@@ -289,7 +294,7 @@ cdef bint plain_cell(bytes data, Image* image) noexcept:
     return cell.owner == actor <= ACTOR_MAX and 1 <= cell.start <= cell.seq <= seq
 
 
-cdef inline int parse_register(const unsigned char* data, Py_ssize_t size, Image* image) except -1:
+cdef inline int parse_register(const unsigned char* data, Py_ssize_t size, Image* image) except -1 nogil:
     """Like `parse_at`, but faster for the common kind of register: live, and written by one actor only."""
     cdef const unsigned char* at = data + 2
     cdef const unsigned char* end = data + size
@@ -373,6 +378,12 @@ cdef inline bint dead(const Image* image) noexcept nogil:
 
 
 cdef inline void put_latest(Buffer* out, const Latest* latest) noexcept nogil:
+    put_latest_head(out, latest)
+    put_bytes(out, latest.payload, latest.length)
+
+
+cdef inline void put_latest_head(Buffer* out, const Latest* latest) noexcept nogil:
+    """Write all of a register's body but its payload."""
     put(out, latest.actor)
     put(out, latest.seq)
     put(out, latest.stamp)
@@ -380,7 +391,6 @@ cdef inline void put_latest(Buffer* out, const Latest* latest) noexcept nogil:
     if latest.expiry:
         put(out, latest.expiry)
     put(out, <uint64_t>latest.length)
-    put_bytes(out, latest.payload, latest.length)
 
 
 cdef inline void put_cell(Buffer* out, const Cell* cell) noexcept nogil:

@@ -6,63 +6,131 @@ cdef enum:
     KEY_MAX = 511  # LMDB's limit
     LOG_KEY = 16
     ENTRY_HEAD = 6  # bytes of the two lengths before a packed entry
+    # Less work keeps the GIL, because getting it back from a busy thread takes far longer.
+    ROWS_WITHOUT_GIL = 2000
+    BYTES_WITHOUT_GIL = 1 << 20
+
+
+cdef struct DirtyRow:
+    # A row to encode. The `data` of an absent string is NULL.
+    BlockText rowkey
+    BlockText image
+    BlockText old
+    BlockText long_key  # the physical key, if the row key is too long to be part of it
 
 
 def table_rows(uint32_t number, list rows not None, dict origin not None, changes, physical):
-    cdef Entries put = changes[0], log = changes[1], marks = changes[2], gone = changes[3], stale = changes[4]
-    cdef Entries alive = changes[5]
-    cdef long long more = 0, tombstones = 0, size = 0
-    cdef Py_ssize_t at
-    cdef bytes rowkey, image, old
-    cdef PyObject* found
-    cdef Key key
-    cdef Image new_row, old_row
-    cdef bint is_dead, was_dead
+    cdef _RowEncoder encoder = _RowEncoder(number, changes)
+    encoder.gather(rows, origin, physical)
+    if encoder.count >= ROWS_WITHOUT_GIL or encoder.size >= BYTES_WITHOUT_GIL:
+        with nogil:
+            encoder.encode_all()
+    else:
+        encoder.encode_all()
+    return encoder.more, encoder.tombstones, encoder.size, encoder.digest()
+
+
+@cython.final
+@cython.internal
+cdef class _RowEncoder:
+    # One call of `table_rows`. It owns all the bytes that it points to, whatever other threads do with the arguments.
+    cdef uint32_t number
+    cdef Entries put, log, marks, gone, stale, alive
+    cdef list owned
+    cdef DirtyRow* rows
+    cdef Py_ssize_t count
+    cdef long long more, tombstones, size
     cdef Hash added, taken_away
     cdef Buffer hashed
-    added.low = added.high = taken_away.low = taken_away.high = 0
-    open_buffer(&hashed)
-    try:
-        for at, (rowkey, image) in enumerate(rows):
+
+    def __cinit__(self, uint32_t number, changes):
+        open_buffer(&self.hashed)
+        self.number, self.owned = number, []
+        self.put, self.log, self.marks = <Entries?>changes[0], <Entries?>changes[1], <Entries?>changes[2]
+        self.gone, self.stale, self.alive = <Entries?>changes[3], <Entries?>changes[4], <Entries?>changes[5]
+
+    def __dealloc__(self):
+        close_buffer(&self.hashed)
+        PyMem_RawFree(self.rows)
+
+    cdef int gather(self, list rows, dict origin, physical) except -1:
+        cdef Py_ssize_t at, count = PyList_GET_SIZE(rows)
+        cdef bytes rowkey, image, long_key
+        cdef DirtyRow* row
+        self.rows = <DirtyRow*>PyMem_RawMalloc((count + 1) * sizeof(DirtyRow))
+        if self.rows == NULL:
+            raise MemoryError
+        for at in range(count):
+            if at % DICT_PROBES == 0 and PyDict_GET_SIZE(origin):
+                hint_origins(origin, rows, at)
+            rowkey, image = rows[at]
             if rowkey is None:
                 raise TypeError("row key must be bytes")
-            if at % DICT_PROBES == 0 and PyDict_Size(origin):
-                hint_origins(origin, rows, at)
-            found = PyDict_GetItemWithError(origin, rowkey) if PyDict_Size(origin) else NULL
-            old = None if found == NULL else <object>found
-            make_key(&key, number, rowkey, physical)
-            empty_image(&new_row, PRESENCE)
-            empty_image(&old_row, PRESENCE)
-            is_dead = was_dead = False
+            long_key = None
+            if PyBytes_GET_SIZE(rowkey) > PLAIN_MAX:
+                long_key = physical(self.number, rowkey)
+                if not PREFIX <= len(long_key) <= KEY_MAX:
+                    raise ValueError("a physical key has 4 to 511 bytes")
+            row = &self.rows[at]
+            self.own(&row.rowkey, rowkey)
+            self.own(&row.image, image)
+            self.own(&row.old, origin.get(rowkey) if PyDict_GET_SIZE(origin) else None)
+            self.own(&row.long_key, long_key)
             if image is not None:
-                parse(image, &new_row)
-                is_dead = dead(&new_row)
-                if not is_dead:
-                    put_hashed(&hashed, rowkey, &new_row)
-                    add_hash(&added, hash_of(&hashed))
-                size += PyBytes_GET_SIZE(rowkey) + PyBytes_GET_SIZE(image)
-                more += 1
-            if old is not None:
-                parse(old, &old_row)
-                was_dead = dead(&old_row)
-                if not was_dead:
-                    put_hashed(&hashed, rowkey, &old_row)
-                    add_hash(&taken_away, hash_of(&hashed))
-                more -= 1
-                add_log_entries(&old_row, &new_row, &key, False, stale)
-            if image is not None:
-                put_row(put, &key, rowkey, image)
-                add_log_entries(&new_row, &old_row, &key, True, log)
-            else:
-                put_key(gone, &key)
-            if is_dead != was_dead:
-                tombstones += <int>is_dead - <int>was_dead
-                put_key(marks if is_dead else alive, &key)
-    finally:
-        close_buffer(&hashed)
-    added.high -= taken_away.high + (added.low < taken_away.low)
-    added.low -= taken_away.low
-    return more, tombstones, size, <object>added.high << 64 | <object>added.low
+                self.size += row.rowkey.size + row.image.size
+        self.count = count
+        return 0
+
+    cdef inline int own(self, BlockText* text, bytes data) except -1:
+        text.data, text.size = NULL, 0
+        if data is not None:
+            self.owned.append(data)
+            text[0] = block_text(data)
+        return 0
+
+    cdef int encode_all(self) except -1 nogil:
+        cdef Py_ssize_t at
+        for at in range(self.count):
+            self.encode(&self.rows[at])
+        return 0
+
+    cdef int encode(self, const DirtyRow* row) except -1 nogil:
+        cdef Key key
+        cdef Image new_row, old_row
+        cdef bint is_dead = False, was_dead = False
+        make_key(&key, self.number, row)
+        empty_image(&new_row, PRESENCE)
+        empty_image(&old_row, PRESENCE)
+        if row.image.data != NULL:
+            parse_at(row.image.data, row.image.size, &new_row)
+            is_dead = dead(&new_row)
+            if not is_dead:
+                add_row_hash(&self.added, &self.hashed, row.rowkey, &new_row)
+            self.more += 1
+        if row.old.data != NULL:
+            parse_at(row.old.data, row.old.size, &old_row)
+            was_dead = dead(&old_row)
+            if not was_dead:
+                add_row_hash(&self.taken_away, &self.hashed, row.rowkey, &old_row)
+            self.more -= 1
+            add_log_entries(&old_row, &new_row, &key, False, self.stale)
+        if row.image.data != NULL:
+            put_row(self.put, &key, row.rowkey, row.image)
+            add_log_entries(&new_row, &old_row, &key, True, self.log)
+        else:
+            put_key(self.gone, &key)
+        if is_dead and not was_dead:
+            self.tombstones += 1
+            put_key(self.marks, &key)
+        elif was_dead and not is_dead:
+            self.tombstones -= 1
+            put_key(self.alive, &key)
+        return 0
+
+    cdef object digest(self):
+        cdef uint64_t high = self.added.high - self.taken_away.high - (self.added.low < self.taken_away.low)
+        cdef uint64_t low = self.added.low - self.taken_away.low
+        return <object>high << 64 | <object>low
 
 
 def table_slices(dict rows not None, Py_ssize_t size):
@@ -112,45 +180,40 @@ cdef struct Key:
     Py_ssize_t size
 
 
-cdef int make_key(Key* key, uint32_t number, bytes rowkey, physical) except -1:
-    cdef bytes long
-    key.size = PREFIX + PyBytes_GET_SIZE(rowkey)
-    if PyBytes_GET_SIZE(rowkey) <= PLAIN_MAX:
-        big32(key.data, number)
-        memcpy(key.data + PREFIX, PyBytes_AS_STRING(rowkey), PyBytes_GET_SIZE(rowkey))
-        return 0
-    long = physical(number, rowkey)
-    if not PREFIX <= PyBytes_GET_SIZE(long) <= KEY_MAX:
-        raise ValueError("a physical key has 4 to 511 bytes")
-    key.size = PyBytes_GET_SIZE(long)
-    memcpy(key.data, PyBytes_AS_STRING(long), key.size)
-    return 0
+cdef void make_key(Key* key, uint32_t number, const DirtyRow* row) noexcept nogil:
+    if row.long_key.data != NULL:
+        key.size = row.long_key.size
+        memcpy(key.data, row.long_key.data, key.size)
+        return
+    key.size = PREFIX + row.rowkey.size
+    big32(key.data, number)
+    memcpy(key.data + PREFIX, row.rowkey.data, row.rowkey.size)
 
 
-cdef int put_key(Entries out, const Key* key) except -1:
+cdef int put_key(Entries out, const Key* key) except -1 nogil:
     cdef Fresh at
     out.make(key.size, 0, &at)
     memcpy(at.key, key.data, key.size)
     return 0
 
 
-cdef int put_row(Entries out, const Key* key, bytes rowkey, bytes image) except -1:
+cdef int put_row(Entries out, const Key* key, BlockText rowkey, BlockText image) except -1 nogil:
     """Add a row with its checksummed value."""
     cdef Fresh at
-    cdef Py_ssize_t size = PyBytes_GET_SIZE(image), long = PyBytes_GET_SIZE(rowkey)
+    cdef Py_ssize_t size = image.size, long = rowkey.size
     cdef Py_ssize_t head = 5 if long <= PLAIN_MAX else 9 + long
     out.make(key.size, head + size, &at)
     memcpy(at.key, key.data, key.size)
     at.value[4] = long > PLAIN_MAX
     if long > PLAIN_MAX:
         set32(at.value + 5, <uint32_t>long)
-        memcpy(at.value + 9, PyBytes_AS_STRING(rowkey), long)
-    memcpy(at.value + head, PyBytes_AS_STRING(image), size)
+        memcpy(at.value + 9, rowkey.data, long)
+    memcpy(at.value + head, image.data, size)
     set32(at.value, crc32(crc32(0, key.data, key.size), at.value + 4, head + size - 4))
     return 0
 
 
-cdef inline uint64_t log_seq(const Image* row, uint64_t actor) noexcept:
+cdef inline uint64_t log_seq(const Image* row, uint64_t actor) noexcept nogil:
     """Return the seq under which an actor's log indexes a row, or 0."""
     if row.size == 0:
         return 0
@@ -159,7 +222,9 @@ cdef inline uint64_t log_seq(const Image* row, uint64_t actor) noexcept:
     return context_of(row, actor)
 
 
-cdef int add_log_entries(const Image* row, const Image* other, const Key* key, bint with_value, Entries out) except -1:
+cdef int add_log_entries(
+    const Image* row, const Image* other, const Key* key, bint with_value, Entries out
+) except -1 nogil:
     """Add log keys for the maximal events of `row` that `other` lacks. `with_value` points them to `key`."""
     cdef Walk walk
     if row.kind == LATEST:
@@ -173,7 +238,7 @@ cdef int add_log_entries(const Image* row, const Image* other, const Key* key, b
     return 0
 
 
-cdef int add_log_entry(uint64_t actor, uint64_t seq, const Key* key, bint with_value, Entries out) except -1:
+cdef int add_log_entry(uint64_t actor, uint64_t seq, const Key* key, bint with_value, Entries out) except -1 nogil:
     cdef Fresh at
     out.make(LOG_KEY, key.size if with_value else 0, &at)  # the crc replaces the key's 4-byte bucket number
     memcpy(at.key, key.data, PREFIX)

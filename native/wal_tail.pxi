@@ -8,6 +8,7 @@ cdef enum:
     RUN = 1 << 29
     UNMAPPED_RECORDS = 8  # about as many pwrite calls as cost one page fault and its write protection
     ZEROS_SIZE = 1 << 16
+    LARGE_RECORD = 1 << 20  # bytes from which checksumming and copying a record is worth releasing the GIL
 
 from clmul cimport crc_blocks, has_clmul
 
@@ -188,6 +189,8 @@ cdef class WalTail:
         cdef unsigned char[RECORD_SIZE] head
         cdef uint32_t crc = self.seed
         self.run = 0
+        if size >= LARGE_RECORD and self.base != NULL:
+            return self.add_large(payload, size, flags)
         encode_head(head, <uint32_t>size | flags, &crc, self.next, self.synced, payload, size)
         if self.base != NULL and not self.bypasses_mapping():
             self.check_room(RECORD_SIZE + size)
@@ -195,6 +198,24 @@ cdef class WalTail:
             memcpy(self.base + self.offset + RECORD_SIZE, payload, size)
         else:
             self.put(self.offset, <bytes>head[:RECORD_SIZE] + <bytes>payload[:size])
+        return self.added(RECORD_SIZE + size, crc)
+
+    cdef uint64_t add_large(self, const unsigned char* payload, Py_ssize_t size, uint32_t flags) except? 0:
+        """Like `add` for a mapped segment, but other threads run meanwhile. The store's lock keeps them out."""
+        cdef unsigned char[RECORD_SIZE] head
+        cdef uint32_t crc = self.seed
+        cdef uint64_t number = self.next, synced = self.synced
+        cdef Py_ssize_t offset = self.offset
+        cdef unsigned char* at
+        cdef Py_buffer mapping
+        self.check_room(RECORD_SIZE + size)
+        PyObject_GetBuffer(self.memory.obj, &mapping, PyBUF_WRITABLE)  # now nothing can unmap it
+        at = self.base + offset
+        with nogil:
+            encode_head(head, <uint32_t>size | flags, &crc, number, synced, payload, size)
+            memcpy(at, head, RECORD_SIZE)
+            memcpy(at + RECORD_SIZE, payload, size)
+        PyBuffer_Release(&mapping)
         return self.added(RECORD_SIZE + size, crc)
 
     cdef uint64_t add_run(

@@ -22,6 +22,7 @@ STATEFUL |= {"tree_walk"}  # reads a file: test_quick_verify.py
 STATEFUL |= {"write_batch", "write_zeros"}  # test_small_batches.py, test_group_commit.py
 STATEFUL |= {"block_head", "blocks_merge"}  # test_blocks.py
 STATEFUL |= {"entries_pack", "entries_unpack", "table_slices"}  # test_table.py
+STATEFUL |= {"keys_between"}  # test_memtable.py
 STATEFUL |= {"batch_records", "batch_registers"}  # test_bulk_in_batches.py
 STATEFUL |= {"maps_read", "registers_read"}  # test_fast_paths.py, test_extensions.py
 BULK = {

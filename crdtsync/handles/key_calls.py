@@ -56,7 +56,7 @@ class KeyCalls:
         nothing is changed then.
         """
         backend = self._bulk
-        if ttl is None and batch_records(backend, records):
+        if ttl is None and batch_records(backend, records, FAST):
             return
         backend.write_all(self._checked(_updates, backend, records, ttl))
 

@@ -11,11 +11,13 @@ from collections.abc import Iterable, Iterator
 
 from sortedcontainers import SortedList
 
-from crdtsync.kernels import LayerState, ObjectCache, Sorter, keys_named, layer_log, layer_put, rows_digest
+from crdtsync.kernels import LayerState, ObjectCache, Sorter, keys_between, layer_log, layer_put, rows_digest
 
 AFTER_SYSTEM = b"\x01"  # the keys of system rows start with a NUL
+SYSTEM_ROWS = (b"", AFTER_SYSTEM)
 FOLD = 4096  # rows hashed at once
-FEW = 256  # up to this many system rows are sorted again for each scan
+FEW = 256  # up to this many rows of a range are sorted again for each scan
+RANGES_MAX = 8  # ranges that are found by a pass over all keys; sorting them costs some dozens of such passes
 MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
 RUNS_SEARCHED = 256  # above this many batches, it pays to add their events to the event log
 Run = tuple[int, int, list[bytes]]  # actor, seq of the first of consecutive local events, row key of each
@@ -26,7 +28,7 @@ ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond 
 class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
-    __slots__ = ("_system", "replaced")
+    __slots__ = ("_ranges", "replaced")
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes | None] = {}
@@ -42,7 +44,8 @@ class Memtable(LayerState):
         self._fresh: list[bytes] = []  # row keys in insertion order
         self._sorted = 0  # how many of them are in `_order`
         self._order: SortedList[bytes] | None = SortedList()  # None if it must be rebuilt from `rows`
-        self._system: tuple[int, list[bytes]] = 0, []  # how many of `_fresh` were searched, and their system rows
+        # (start, stop) -> how many of `_fresh` were searched, and those in the range; incomplete if more than `FEW`.
+        self._ranges: dict[tuple[bytes, bytes], tuple[int, list[bytes]]] = {SYSTEM_ROWS: (0, [])}
         self._ragged: set[int] = set()  # actors whose event log is not sorted by seq
 
     def add_rows(
@@ -103,23 +106,30 @@ class Memtable(LayerState):
 
     def keys(self, start: bytes, stop: bytes | None) -> Iterable[bytes]:
         """Return the row keys with start <= key < stop, in order."""
-        if stop is not None and stop <= AFTER_SYSTEM and len(self._fresh) - self._sorted > MANY:
-            system = self._system_keys()  # `status()` scans these, and must not stall writers by sorting every row
-            if len(system) <= FEW:
-                return sorted(key for key in system if start <= key < stop)
+        if stop is not None and len(self._fresh) - self._sorted > MANY:
+            few = self._few_keys(start, stop)
+            if few is not None:
+                return few
         order = self._order
         if order is None or self._sorted < len(self._fresh):
             order = self._order = self._ordered()
         found: Iterable[bytes] = order.irange(start, stop, (True, False))
         return found
 
-    def _system_keys(self) -> list[bytes]:
-        """Return the keys of the system rows, in no particular order. The list is incomplete if it exceeds `FEW`."""
-        searched, found = self._system
+    def _few_keys(self, start: bytes, stop: bytes) -> list[bytes] | None:
+        """Like `keys`, but without sorting every row. Return None if the range has many rows, or too many were scanned.
+
+        A range that is scanned again and again, as `status()` does with system rows, must not stall the writers.
+        """
+        bounds = SYSTEM_ROWS if stop <= AFTER_SYSTEM else (start, stop)
+        if bounds not in self._ranges and len(self._ranges) > RANGES_MAX:
+            return None
+        searched, found = self._ranges.get(bounds, (0, []))
         if len(found) <= FEW:
-            fresh = self._fresh[searched:]
-            self._system = searched + len(fresh), found + [fresh[at] for at in keys_named(fresh, {})]
-        return self._system[1]
+            count = len(self._fresh)
+            found = found + keys_between(self._fresh, searched, *bounds, FEW + 1)
+            self._ranges[bounds] = count, found
+        return sorted({key for key in found if start <= key < stop}) if len(found) <= FEW else None
 
     def _ordered(self) -> SortedList[bytes]:
         """Merge the new keys into the sorted list of all row keys, and return it."""

@@ -206,7 +206,7 @@ def test_rows_beyond_finds_the_first_row_beyond_a_version_vector(kernels: Any) -
 
 def test_the_digest_matches_xxhash_for_every_row_length(kernels: Any) -> None:
     rng = random.Random(5)
-    for size in range(300):
+    for size in [*range(2200), *list(range(12)) * 20, 70_000]:
         key, payload = rng.randbytes(rng.choice((1, 20, size + 1))), rng.randbytes(size)
         stamp, seq = rng.choice((1, 2**40)), rng.choice((1, 300))
         hashed = b"".join(
@@ -215,6 +215,9 @@ def test_the_digest_matches_xxhash_for_every_row_length(kernels: Any) -> None:
         row = (key, kernels.latest_set(None, 1, seq, stamp, payload))
         assert kernels.rows_digest([row]) == xxhash.xxh3_128_intdigest(hashed)
         assert kernels.rows_digest([row, row, row]) == 3 * xxhash.xxh3_128_intdigest(hashed) % 2**128
+    for key in map(rng.randbytes, range(20)):  # a set's element has the shortest input
+        hashed = varint_encode(len(key)) + key + b"\1\7"
+        assert kernels.rows_digest([(key, kernels.presence_add(None, 1, 7))]) == xxhash.xxh3_128_intdigest(hashed)
 
 
 def test_the_digest_ignores_actor_indexes_order_and_tombstones(kernels: Any) -> None:

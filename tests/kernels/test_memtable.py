@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
+from crdtsync.kernels.pure.keys import keys_between
 from crdtsync.kernels.pure.memtable import layer_find, layer_log, layer_put, layer_rows
 from crdtsync.kernels.pure.state import LayerState
+from crdtsync.storage import memtable
 from tests.kernels.golden import IDS, images
 from tests.laws import implementations, load
 
@@ -107,3 +109,31 @@ def test_put_needs_no_previous_value_for_rows_in_the_memtable() -> None:
         impl.layer_put(layer, [b"a", b"b", b"c"], [b"4", b"5", b"6"], [None, None, None])
         assert layer.pending == {b"a": b"1", b"b": b"0", b"c": None}
         assert layer.origin == {b"b": b"0"}
+
+
+@pytest.mark.parametrize("which", implementations())
+def test_keys_between_agrees_with_its_reference(which: str) -> None:
+    rng, kernel = random.Random(2), keys_between if which == "pure" else load(which).keys_between
+    keys = [bytes(rng.choices(b"\0a\xff", k=rng.randrange(4))) for _ in range(100)]
+    assert kernel([b"a", b"c", b"b", b"a"], 1, b"a", b"c", 5) == [b"b", b"a"]
+    for _ in range(300):
+        arguments = keys, rng.randrange(-2, 103), rng.choice(keys), rng.choice(keys), rng.choice((0, 3, 200))
+        assert kernel(*arguments) == keys_between(*arguments)
+
+
+def test_a_narrow_range_of_a_growing_memtable_is_listed_without_sorting_it() -> None:
+    rng, layer = random.Random(4), memtable.Memtable()
+
+    def add_and_list(ranges: list[tuple[bytes, bytes]]) -> None:
+        keys = [rng.randbytes(4) for _ in range(2 * memtable.MANY)]
+        layer.add_rows(keys, [None] * len(keys), [None] * len(keys), None)  # type: ignore[arg-type]
+        for start, stop in ranges:
+            assert list(layer.keys(start, stop)) == sorted(key for key in layer.rows if start <= key < stop)
+
+    narrow = [(bytes([first]), bytes([first + 1])) for first in range(2 * memtable.RANGES_MAX)]
+    for _ in range(3):
+        add_and_list([*narrow[: memtable.RANGES_MAX + 1], (b"\0a", b"\0z")])
+    assert layer._sorted == 0
+    add_and_list(narrow)
+    add_and_list([(b"a", b"z"), *narrow])
+    assert layer._sorted == len(layer.rows)

@@ -61,6 +61,21 @@ def test_implementations_encode_alike() -> None:
         assert all(result == results[0] for result in results)
 
 
+def test_slices_that_are_encoded_without_the_gil_give_the_same_changes_and_errors() -> None:
+    rng = random.Random(3)
+    rows, origin = {}, {}
+    for _ in range(8):
+        some, old = random_changes(rng)
+        rows, origin = rows | some, origin | old
+    rows[b""] = load("pure").presence_add(None, 1, 1)  # too short for the compiled hash
+    results = [encode_changes(which, 1, list(rows), rows, origin) for which in implementations()]
+    assert all(result == results[0] for result in results)
+    for broken, problem in ((b"", "empty"), (b"\x09", "unknown row kind"), (b"\2\1\1", "cut off")):
+        for which in implementations():
+            with pytest.raises(ValueError, match=problem):
+                encode_changes(which, 1, [*rows, b"last"], rows | {b"last": broken}, origin)
+
+
 def test_encoded_changes_match_the_changed_rows() -> None:
     rng = random.Random(7)
     rows, origin = random_changes(rng)
@@ -178,6 +193,8 @@ def test_packed_entries_have_one_format_and_read_back(which: str) -> None:
         again = module.Entries()
         module.entries_unpack(module.entries_pack(entries, start, stop), again)
         assert list(again.pairs(0, 9)) == list(entries.pairs(start, stop))
+        selected = entries.select([range(start, stop), range(1)])
+        assert list(selected.pairs(0, 9)) == [*entries.pairs(start, stop), pairs[0]]
     for truncated in (b"\1", b"\1\0\2\0\0\0kv", b"\xff" * 6):
         with pytest.raises(ValueError, match="truncated"):
             module.entries_unpack(truncated, entries)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import threading
 from contextvars import copy_context
 from datetime import UTC, datetime
@@ -27,7 +28,7 @@ def recorded(write):
         return operations, batch.bytes, list(node.items())
 
 
-@pytest.mark.parametrize("values", [SCALARS, [*SCALARS, [1]], []])
+@pytest.mark.parametrize("values", [SCALARS, [*SCALARS, [1]], [1, {"a": [2], "b": {"c": 3}}, 4], [1, {}], []])
 def test_bulk_calls_record_the_operations_of_handles(values):
     keys = [f"é{number % 6}" for number in range(len(values))]
     records = {f"m{number}": {"value": value, "number": number} for number, value in enumerate(values)}
@@ -55,6 +56,8 @@ def test_a_refused_call_adds_nothing_to_the_batch(node):
         (InvalidValue, lambda: node.update_many({"a": {"f": 1}, "b": 2})),
         (BatchTooLarge, lambda: node.set_many(list("abcd"), [large] * 4)),
         (BatchTooLarge, lambda: node.update_many({key: {"f": large} for key in "abcd"})),
+        (BatchTooLarge, lambda: node.update_many({key: {"f": [large]} for key in "abcd"})),
+        (InvalidValue, lambda: node.update_many({"a": {"f": [1]}, "b": {"f": [object()]}})),
         (BatchMisuse, lambda: other.set_many(["a"], [1])),
         (BatchMisuse, lambda: other.update_many({"a": {"f": 1}})),
     ]
@@ -91,3 +94,16 @@ def test_records_between_removals_keep_their_order_and_their_checks(node):
         node.delete("plain")
         node.update_many({"counted": {"a": 1, "n": 2}})
     assert node.get_many(["plain", "counted"]) == [{"b": 2, "c": 3}, {"n": 1}]
+
+
+def test_records_that_were_read_as_missing_are_found_after_a_large_batch_and_its_replay(tmp_path):
+    records = {f"m{number}": {"a": "x" * 2000, "b": number} for number in range(1000)}  # the WAL releases the GIL
+    with crdtsync.open(tmp_path / "store", checkpoint_interval=3600) as node:
+        node.map("first").update({"a": 1})
+        assert node.read_many(list(records), type="map").tolist() == [{}] * len(records)
+        with node.batch():
+            node.update_many(records)
+        assert node.read_many(list(records), type="map").tolist() == list(records.values())
+        shutil.copytree(tmp_path / "store", tmp_path / "crashed")
+    with crdtsync.open(tmp_path / "crashed") as node:
+        assert node.get_many(records) == list(records.values())

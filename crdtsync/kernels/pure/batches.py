@@ -10,6 +10,8 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
+from crdtsync.kernels.pure.records import FastRecords
+
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -46,8 +48,8 @@ def batch_registers(backend: Any, verb: Any, keys: Any, values: Any) -> bool:
     return False
 
 
-def batch_records(backend: Any, records: Any) -> bool:
-    """Like `batch_registers`, for a dict of flat records (see records.py) by key."""
+def batch_records(backend: Any, records: Any, fast: FastRecords) -> bool:
+    """Like `batch_registers`, for a dict of records by key, each of which is flat or can be converted by `fast`."""
     return False
 
 

@@ -12,7 +12,8 @@ _key = itemgetter(0)
 class Entries:
     """A list of entries that is filled, sorted, and then read any number of times. The sort is stable.
 
-    The compiled class keeps all entries in two blocks of memory, without a Python object per entry.
+    The compiled class keeps all entries in two blocks of memory, without a Python object per entry. Some
+    kernels use them without the GIL, so only one thread may use an instance at a time.
     """
 
     __slots__ = ("_pairs",)
@@ -45,6 +46,13 @@ class Entries:
     def sort(self) -> None:
         """Sort by key. The compiled class releases the GIL."""
         self._pairs.sort(key=_key)
+
+    def select(self, ranges: list[range]) -> Entries:
+        """Return a copy of the entries at these indexes. The compiled class releases the GIL."""
+        selected = Entries()
+        for within in ranges:
+            selected._pairs += self.pairs(within.start, within.stop)
+        return selected
 
     def after(self, key: bytes) -> int:
         """Return the index of the first sorted entry whose key is greater than `key`."""

@@ -166,5 +166,10 @@ def keys_named(keys: list[bytes], names: dict[bytes, Any]) -> list[int]:
     return [number for number, key in enumerate(keys) if not (name := key.partition(b"\0")[0]) or name in names]
 
 
+def keys_between(keys: list[bytes], first: int, start: bytes, stop: bytes, most: int) -> list[bytes]:
+    """Return the first `most` keys from index `first` on with start <= key < stop."""
+    return [key for key in keys[max(first, 0) :] if start <= key < stop][: max(most, 0)]
+
+
 def _remap_key(key: bytes, positions: Positions) -> bytes:
     return with_tail(key, position(positions, cell_tail(key))) if check_key(key) == CELL else key

@@ -59,7 +59,7 @@ def table_rows(
 
     `changes` is a TableChanges, and `physical` returns the physical key for a row key that is too long. Returns the
     change in the number of rows, the change in the number of tombstones, the bytes of keys and rows written, and the
-    change in the digest modulo 2^128.
+    change in the digest modulo 2^128. The compiled kernel releases the GIL if there is much to encode.
     """
     more = dead = size = 0
     out = TableChanges(*changes)

@@ -14,7 +14,9 @@ from crdtsync.storage.util.assign import Attribute
 
 DROP_ROWS = 20_000  # rows of dropped buckets that one checkpoint deletes from each database
 DROPPABLE = (ROWS, LOG, DEAD)
-SLICE = 500  # rows encoded per kernel call: about a millisecond
+# Rows per kernel call. It holds the GIL for about a millisecond to gather them, and encodes them without it. Smaller
+# slices would spend most of their time waiting to get the GIL back from a busy writer.
+SLICE = 12_000
 
 
 class FrozenBucket(NamedTuple):

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import NamedTuple
 
-from crdtsync.kernels import Entries, entries_pack, entries_unpack, pairs_take
+from crdtsync.kernels import Entries, entries_pack, pairs_take
 from crdtsync.storage.table import redo
 from crdtsync.storage.table.encoding import META
 from crdtsync.storage.table.kv import Changes, OrderedMap, Paging, Snapshot
@@ -54,9 +54,9 @@ def defer(table: OrderedMap, changes: Changes) -> bool:
     for database in databases:
         own = [span for span in spans if span.database == database]
         if any(span.copied and span.deletes for span in own):
-            changes.deletes[database] = _select(changes.deletes[database], [s.deletes for s in own if not s.copied])
+            changes.deletes[database] = changes.deletes[database].select([s.deletes for s in own if not s.copied])
         if any(span.copied and span.puts for span in own):
-            changes.puts[database] = _select(changes.puts[database], [s.puts for s in own if not s.copied])
+            changes.puts[database] = changes.puts[database].select([s.puts for s in own if not s.copied])
     return True
 
 
@@ -120,13 +120,6 @@ def _part(changes: Changes, span: Span) -> redo.Part:
     deletes = entries_pack(changes.deletes[span.database], span.deletes.start, span.deletes.stop)
     puts = entries_pack(changes.puts[span.database], span.puts.start, span.puts.stop)
     return span.database, deletes, puts
-
-
-def _select(entries: Entries, ranges: list[range]) -> Entries:
-    selected = Entries()
-    for within in ranges:
-        entries_unpack(entries_pack(entries, within.start, within.stop), selected)
-    return selected
 
 
 def _group(spans: list[Span], limit: int) -> list[list[Span]]:
