@@ -79,9 +79,7 @@ def _expanded_part(records: EntityWork, record: Record, merging: bool) -> Part |
 def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     """None unless the record is to be stored, and can be settled."""
     layout = records.layout
-    if not (layout.settles and record.merged.exists):
-        return None
-    if not (record.merged_changed or record.to_settle) and record.dirty.keys().isdisjoint(layout.links):
+    if not (layout.settles and record.merged.exists and _is_worth_settling(records, record)):
         return None
     if not record.inherited.keys() <= layout.links.keys():  # from another node's version of the hub file
         return None
@@ -92,6 +90,15 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     rows: PackedRows = {prefix + record.key: None for prefix in records.link_rows(record.key)}
     rows[records.prefix + record.key] = packed
     return rows | _link_rows(record, [prefix for prefix in record.dirty if prefix not in layout.links])
+
+
+def _is_worth_settling(records: EntityWork, record: Record) -> bool:
+    """A record that only services write has one row anyway, and each of their edits would expand it again."""
+    if not record.dirty.keys().isdisjoint(records.layout.links):
+        return True
+    if record.to_settle:
+        return bool(records.link_rows(record.key))
+    return record.merged_changed and records.is_stored_settled(record.key)
 
 
 def _expanded_rows(records: EntityWork, record: Record, merging: bool) -> PackedRows:
