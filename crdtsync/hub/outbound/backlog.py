@@ -27,6 +27,7 @@ log = logging.getLogger("crdtsync.hub")
 
 HANDED_MAX = 50_000  # keys that wait in memory for a two-way flow; beyond that it reads the feed
 SKIPPED_MAX = 20_000  # changes that one batch passes over because their records have changed again
+AWAITED_MAX = 100_000  # records of which a flow remembers that it has passed over them
 
 
 class Due(NamedTuple):
@@ -167,6 +168,7 @@ class LogReader:
         self._store, self._log, self._flow, self._cursor = pipeline.state, pipeline.change_log, route.flow, cursor
         self._watcher = self._store.node.watch(ends_prefix(cursor.entity), bucket=self._store.name, values=False)
         self._page: _OpenPage | None = None
+        self._awaited: dict[str, int] = {}  # by key, the version for whose sake a record's changes are passed over
 
     def next(self, timeout: float) -> Due | None:
         """Raises FellBehind."""
@@ -182,6 +184,8 @@ class LogReader:
             keys |= dict.fromkeys(self._latest(changes) if self._unread(ends) else [each.key for each in changes])
             if not self._unread(ends) or len(keys) >= self._flow.batch_size / 2:
                 break
+        if not self._unread(ends):
+            self._awaited.clear()
         return Due(list(keys), self._unread(ends) > 0)
 
     def _unread(self, ends: dict[str, SegmentEnd]) -> int:
@@ -213,9 +217,21 @@ class LogReader:
     def _latest(self, changes: list[ChangedRecord]) -> list[str]:
         """The keys of those changes that are still their record's last.  A later change delivers any other record."""
         rows = self._store.rows.packed(state.merged_prefix(self._cursor.entity), [change.key for change in changes])
-        if compiled.AVAILABLE:
-            return compiled.native.unchanged_since(changes, rows, read_version)
-        return [change.key for change, row in zip(changes, rows, strict=True) if read_version(row) <= change.version]
+        if compiled.AVAILABLE and not self._awaited:
+            keys = compiled.native.unchanged_since(changes, rows, read_version)
+            if len(keys) == len(changes):
+                return keys
+        return [change.key for change, row in zip(changes, rows, strict=True) if self._is_due(change, row)]
+
+    def _is_due(self, change: ChangedRecord, row: bytes | None) -> bool:
+        """The version to wait for is fixed, or a record that changes all the time would never be due in a backlog."""
+        awaited = self._awaited.get(change.key) or read_version(row)
+        if awaited <= change.version:
+            self._awaited.pop(change.key, None)
+            return True
+        if len(self._awaited) < AWAITED_MAX:
+            self._awaited[change.key] = awaited
+        return False
 
     def commit(self) -> None:
         self._cursor.committed = time.time()
