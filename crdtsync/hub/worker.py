@@ -126,10 +126,17 @@ class Worker:
                     self.sleep(self._failed(error))
         self.disconnect()
 
+    def _explain(self, error: Exception) -> str:
+        """The message of an unexpected exception may quote a record, so it is left out where that can be personal."""
+        expected = isinstance(error, Unavailable | errors.CrdtsyncError | ConnectorBug | OSError)
+        if expected or self.pipeline.cipher_for(self.system) is None:
+            return explain(error)
+        return f"{describe(error).partition(': ')[0]}. Its message is left out, since it may hold personal data."
+
     def _failed(self, error: Exception) -> float:
         """Count and log a failure.  Returns how long to wait."""
         flow = self.flows[0] if self.flows else DEFAULTS
-        message = self.pipeline.config.redact(explain(error)).strip()[:1000]
+        message = self.pipeline.config.redact(self._explain(error)).strip()[:1000]
         self.failures += 1
         for each in self.flows:
             self.pipeline.stats.count(each.name, "out" if self.name.startswith("out/") else "in", "failed")
