@@ -17,6 +17,7 @@ import msgspec
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.checks import problems
+from crdtsync.hub.config.choices import choices_at
 from crdtsync.hub.config.toml_lines import key_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
@@ -139,10 +140,8 @@ class _Reader:
             inner = [int(part) if part.isdigit() else part for part in re.findall(r"\w+", at)]
             named = re.findall(r"`(\w+)`", message)[:1]
             message = message.replace("Object missing required field", "Add the missing key").rstrip(".")
-            if message.startswith("Invalid enum value") and len(inner) == 1:
-                (info,) = [f.type for f in msgspec.structs.fields(kind) if f.encode_name == inner[0]]
-                info = info.__origin__ if hasattr(info, "__metadata__") else info  # without its description
-                message += f". Use one of {', '.join(repr(v) for v in getattr(info, '__args__', ()) if v != '')}"
+            if message.startswith("Invalid enum value") and (choices := choices_at(kind, inner)):
+                message += f". Use one of {', '.join(repr(choice) for choice in choices if choice != '')}"
             prefix = f"`{at.lstrip('.')}`: " if at else ""
             raise self.fail((*keys, *inner, *named), f"{prefix}{message}.") from None
 
