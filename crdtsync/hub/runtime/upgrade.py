@@ -55,7 +55,7 @@ def raise_format(pipeline: Pipeline) -> None:
     """Call it on the node that merges, once no node is outdated."""
     store = pipeline.state
     with pipeline.lock:
-        if not cursors.load_all(store):  # hubs of format 1 have neither logged their changes nor erased from the log
+        if not cursors.load_all(store):  # hubs of format 1 have left gaps in the change log
             store.rows.delete_all(store.bucket.keys(state.CHANGES))
         store.rows.put(state.FORMAT_KEY, state.FORMAT)
     log.info("The hub's state has format %d now. Earlier versions of crdtsync cannot run this hub.", state.FORMAT)
@@ -73,8 +73,10 @@ def _convert_slice(pipeline: Pipeline, entity: str) -> bool:
     """Returns whether there was anything to do."""
     store, prefix = pipeline.state, state.merged_prefix(entity)
     progress = Progress(*store.rows.get(state.CONVERTED + entity, ()))
-    if progress.done or not pipeline.layouts[entity].settles or _has_row_readers(pipeline, entity):
+    if progress.done or not pipeline.layouts[entity].settles:
         return False
+    if entity in cursors.entities_with_row_readers(store, pipeline.routes.values()):
+        return False  # such a flow would deliver the records that are converted
     row_keys = list(itertools.islice(store.bucket.keys(prefix, after=progress.after), SLICE))
     with pipeline.work() as work:
         records, keys = work.entity(entity), [key.removeprefix(prefix) for key in row_keys]
@@ -86,12 +88,3 @@ def _convert_slice(pipeline: Pipeline, entity: str) -> bool:
                 records.record(key).to_settle = True
         work.late[state.CONVERTED + entity] = Progress(row_keys[-1]) if len(row_keys) == SLICE else Progress(done=True)
     return True
-
-
-def _has_row_readers(pipeline: Pipeline, entity: str) -> bool:
-    """Whether a one-way flow follows the records' rows, and would deliver those that are converted."""
-    return any(
-        cursors.load(pipeline.state, route.flow.name, route.fingerprint) is None
-        for route in pipeline.routes.values()
-        if route.flow.entity == entity and route.flow.outbound and not route.two_way
-    )

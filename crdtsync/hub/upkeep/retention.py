@@ -58,9 +58,16 @@ class Retainer:
                 self._store.rows.delete_all(keys)
             if worker.stopping:
                 return
+        self._segments()
+
+    def _segments(self) -> None:
+        """A segment's end tells a flow that it has missed pages.  So it stays for every flow that may need that."""
+        change_log, routes = self._pipeline.change_log, self._pipeline.routes.values()
+        without_cursor = cursors.entities_with_row_readers(self._store, routes)
         readers = cursors.load_all(self._store).values()
         for entity, segment, end in change_log.segments():
-            if not any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers):
+            unread = any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers)
+            if not unread and entity not in without_cursor:
                 with self._pipeline.lock:
                     change_log.drop_if_empty(entity, segment, end)
 
