@@ -42,7 +42,7 @@ class Change(ChangedRecord, gc=False):
     system: str
     transaction: str  # empty if the system has none
     correlation: str
-    # The changed fields, with personal data sealed.  None: the values were erased, or did not fit into a row.
+    # The changed fields, with personal data sealed.  None: they were erased, too large, or logged at format 1.
     old: dict[str, Any] | None
     new: dict[str, Any] | None
 
@@ -110,6 +110,8 @@ class ChangeLog:
     def __init__(self, store: State) -> None:
         self._store, self._bucket = store, store.bucket
         self._own_segments: dict[str, str] = {}  # by entity
+        # False while hubs of format 1 may run: they neither erase from the log nor apply its retention.
+        self.keeps_values = True
 
     # -- reading
 
@@ -143,6 +145,8 @@ class ChangeLog:
         if stored is None:  # the first changes of this run, or retention has removed the whole segment
             segment = f"{state.unique_id()}-{state.short_digest(self._store.node.name)[:8]}"
             self._own_segments[entity] = segment
+        if not self.keeps_values:
+            changes = [replace(change, old=None, new=None) for change in changes]
         end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
         for count, compressed in _fitting(changes):
             rows[_page_key(entity, segment, end.count)] = codec.pack(LogPage(time.time(), count, end.size, compressed))

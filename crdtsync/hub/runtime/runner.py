@@ -147,6 +147,7 @@ class Hub:
         starting = sorted(wanted - set(self._held) - set(self._released))
         roles = {*self._held, *starting}
         format = self._agree_on_format(merging=MERGE in roles)
+        self.pipeline.change_log.keeps_values = format >= 2
         self.pipeline.take_standing(Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE})))
         for role in starting:
             self._held[role] = self._workers(role)
