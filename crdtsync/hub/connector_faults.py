@@ -1,7 +1,8 @@
 """Messages for a connector's bugs: where an exception came from, and what is wrong with a returned object.
 
-The checks refuse only what the hub cannot work with, so a tuple passes for a list and None for an empty text.  Their
-messages name types and never values, which may be personal.
+The checks refuse only what the hub cannot work with, so a tuple passes for a list and None for an empty text.  They
+put such an event into the form that the stages expect.  Their messages name types and never values, which may be
+personal.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ STATUSES = ("ok", "retry", "rejected", "stale")
 STORABLE = "None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts"
 
 _NUMBER_OR_NONE = frozenset({int, float, type(None)})
+_OPTIONAL_TEXTS = ("resource", "correlation", "type", "transaction")  # of an event
 _LIST = frozenset({list, tuple})
 _STANDARD_LIBRARY = Path(sysconfig.get_path("stdlib"))
 
@@ -117,6 +119,8 @@ def check_results(results: Any, writes: Sequence[Write]) -> None:
             raise ConnectorBug(f"`write` returned a Result whose {fault}")
         if result.event is not None and (fault := _state_fault(result.event)):
             raise ConnectorBug(f"`write` returned a Result with an Event whose {fault}")
+        if result.event is not None and type(result.event.time) not in _NUMBER_OR_NONE:
+            _normalise(result.event)
 
 
 def _check_events(events: Any, about_list: str, about_item: str) -> None:
@@ -138,6 +142,15 @@ def _check_events(events: Any, about_list: str, about_item: str) -> None:
             raise ConnectorBug(f"{about_item} {_kind(event)} in place of an Event. Use Event(resource, data).")
         if fault := _state_fault(event) or _label_fault(event):
             raise ConnectorBug(f"{about_item} an Event whose {fault}")
+        _normalise(event)
+
+
+def _normalise(event: Event) -> None:
+    """The stages compute with the time, and the logs store the labels as text."""
+    if event.time is not None and type(event.time) is not int:
+        event.time = float(event.time)
+    for name in _OPTIONAL_TEXTS:
+        setattr(event, name, getattr(event, name) or "")
 
 
 def _response_fault(receipt: Any) -> str:
@@ -180,7 +193,7 @@ def _state_fault(event: Any) -> str:
 def _label_fault(event: Any) -> str:
     if not isinstance(event.id, str):
         return _wrong("id", event.id, 'a str, or "" for none')
-    for name in ("resource", "correlation", "type", "transaction"):
+    for name in _OPTIONAL_TEXTS:
         value = getattr(event, name)
         if value and not isinstance(value, str):
             return _wrong(name, value, "a str")

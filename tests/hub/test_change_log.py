@@ -5,6 +5,7 @@ import os
 import time
 from collections import Counter
 from contextlib import closing
+from decimal import Decimal
 
 import pytest
 
@@ -93,6 +94,18 @@ def test_edits_by_services_are_logged_and_their_echoes_are_not(hub, systems, kin
         ("K", "delete", "store", {"x": 2}, {}),
     ]
     assert all(started - 1 < each.time <= time.time() and each.correlation and not each.transaction for each in changes)
+
+
+@pytest.mark.parametrize("kind", ["Log", "Shop"])
+@pytest.mark.parametrize(
+    "labels", [{"transaction": None, "correlation": None, "type": None}, {"time": Decimal("1700000000.5")}], ids=str
+)
+def test_the_log_stays_readable_after_any_event_that_a_connector_may_send(hub, systems, kind, labels):
+    running = ready(hub(hub_file(kind=kind, direction="both")))
+    for x in (1, 2):
+        systems["erp"].emit(Event("", {"id": "K", "x": x}, **labels))
+        until(lambda x=x: systems["cache"].get("K", "x") == x)
+    assert [(each.new, each.transaction) for each in logged(running.pipeline)] == [({"x": 1}, ""), ({"x": 2}, "")]
 
 
 def test_a_resolution_is_logged_with_its_conflict(hub, systems):
