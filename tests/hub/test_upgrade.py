@@ -192,7 +192,7 @@ def test_the_format_stays_until_every_hub_announces_the_next(mixed, systems):
     running.node.map("item:L").update({"x": 3})
     until(lambda: systems["cache"].get("K", "x") == 2 and systems["cache"].get("L"))
     settle(running, systems)
-    warning = f"These nodes have yet to run the hub with this version of crdtsync: {other.name}."
+    warning = f"The hub keeps its old format until these nodes run it with this version of crdtsync: {other.name}."
     until(lambda: status(store)["warnings"] == [warning])
     assert (store.rows.get(state.FORMAT_KEY), cursors.load_all(store)) == (1, {})
     rows = {row.key: codec.unpack(row.value) for row in store.bucket.items(state.entity_prefix("item"))}
@@ -217,9 +217,37 @@ def test_the_change_log_has_no_values_that_an_old_hub_would_have_to_erase(mixed,
     ]
 
 
-def test_a_member_that_has_long_had_no_hub_holds_up_nothing_while_it_is_in_reach(mixed):
-    _, store, other = mixed
+def await_heartbeats(running):
+    store, times = running.pipeline.state, set()
+    until(lambda: times.add(store.rows.get(state.HEARTBEATS + running.node.name)["time"]) or len(times) > 3)
+
+
+def test_a_member_that_has_long_had_no_hub_gets_time_to_start_one(mixed, monkeypatch):
+    running, store, other = mixed
     store.rows.put(state.HEARTBEATS + other.name, old_heartbeat(age=upgrade.RETIRED_AFTER + 1))
+    await_heartbeats(running)
+    assert store.rows.get(state.FORMAT_KEY) == 1
+    monkeypatch.setattr(upgrade, "STARTING_SECONDS", 0)
     until(lambda: store.rows.get(state.FORMAT_KEY) == 2)
+
+
+def test_the_format_stays_while_an_upgraded_member_is_out_of_reach(mixed):
+    """It may be on its way back to the old version, and its own copy of the state would let that start."""
+    running, store, other = mixed
     other.close()
-    until(lambda: upgrade.outdated_nodes(store) == [other.name])
+    until(lambda: running.node.status()["members"][other.name]["absent"] is not None)
+    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"format": 2})
+    await_heartbeats(running)
+    assert store.rows.get(state.FORMAT_KEY) == 1
+    assert other.name in status(store)["warnings"][0]
+
+
+def test_an_old_hub_that_starts_from_an_earlier_copy_is_reported_and_lowers_no_format(mixed):
+    _, store, other = mixed
+    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"format": 2})
+    until(lambda: is_converted(store, "item"))
+    store.rows.put(state.HEARTBEATS + other.name, old_heartbeat() | {"stopped": False, "failover_after": 300})
+    store.rows.put(state.FORMAT_KEY, 1)  # as it does at its start
+    until(lambda: store.rows.get(state.FORMAT_KEY) == 2)
+    problem = f"The hub on {other.name} is too old to read the state. Stop that node, and upgrade crdtsync there."
+    assert problem in status(store)["problems"]

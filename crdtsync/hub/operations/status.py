@@ -101,7 +101,7 @@ def status(store: State) -> Row:
         "conflicts_by_entity": dict.fromkeys(hub.entities, 0) | Counter(entity for entity, _ in conflicts),
         "dead_letters": letters.total(),
     }
-    problems = _problems(hub, beats, flows)
+    problems = _too_old(store, beats) + _problems(hub, beats, flows)
     return {"healthy": not problems, "problems": problems, "warnings": _warnings(found, beats), **found}
 
 
@@ -143,6 +143,15 @@ def _outbound(store: State, flow: FlowInfo, beat: Row, lag: Lag | None) -> Row:
     return row | {"lag": lag.changes + requested, "freshness": round(lag.seconds, 3)}
 
 
+def _too_old(store: State, beats: dict[str, Row]) -> list[str]:
+    format = store.rows.get(state.FORMAT_KEY, 1)
+    return [
+        f"The hub on {node} is too old to read the state. Stop that node, and upgrade crdtsync there."
+        for node, beat in beats.items()
+        if beat["state"] == "running" and beat.get("format", 1) < format
+    ]
+
+
 def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> list[str]:
     running = {node: beat for node, beat in beats.items() if beat["state"] == "running"}
     if not running:
@@ -160,8 +169,10 @@ def _problems(hub: Description, beats: dict[str, Row], flows: list[Row]) -> list
 def _warnings(found: Row, beats: dict[str, Row]) -> list[str]:
     silent = (node for node in found["nodes"] if node["state"] == "silent")
     warnings = [f"The hub on {node['name']} has been silent since {node['heartbeat']}." for node in silent]
-    if outdated := beats.get(runner_of(beats, MERGE), {}).get("outdated"):
-        warnings.append(f"These nodes have yet to run the hub with this version of crdtsync: {', '.join(outdated)}.")
+    if awaited := ", ".join(beats.get(runner_of(beats, MERGE), {}).get("awaited", ())):
+        warnings.append(
+            f"The hub keeps its old format until these nodes run it with this version of crdtsync: {awaited}."
+        )
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
         warnings.append(f"Paused: {', '.join(paused)}.")
     if found["overdue_conflicts"]:

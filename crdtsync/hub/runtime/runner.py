@@ -50,7 +50,8 @@ class Hub:
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending
         self._stopped, self._started = False, time.time()
-        self._outdated: list[str] = []  # the nodes whose hubs cannot read the latest format
+        self._other_hubs = upgrade.OtherHubs(self.pipeline.state)
+        self._awaited: list[str] = []  # the nodes that keep the state at an earlier format
         self._apps: list[WebhookApp] = []
         self._server = self._listen()
         self.address = self._server.address if self._server else ""
@@ -172,12 +173,15 @@ class Hub:
     def _agree_on_format(self, *, merging: bool) -> int:
         """The format of the state.  The node that merges raises it once every hub can read the latest."""
         store = self.pipeline.state
-        self._outdated = upgrade.outdated_nodes(store) if merging else []
         stored: int = store.rows.get(state.FORMAT_KEY, state.FORMAT)
-        if merging and stored < state.FORMAT and not self._outdated:
+        format = max(stored, self.pipeline.standing.format)
+        if stored < format:  # an old hub has started from an earlier copy of the state, and written its own format
+            store.rows.put(state.FORMAT_KEY, format)
+        self._awaited = self._other_hubs.awaited() if format < state.FORMAT else []
+        if merging and format < state.FORMAT and not self._awaited:
             upgrade.raise_format(self.pipeline)
             return state.FORMAT
-        return max(stored, self.pipeline.standing.format)
+        return format
 
     def _workers(self, role: str) -> list[Worker]:
         pipeline = self.pipeline
@@ -200,7 +204,7 @@ class Hub:
             "roles": [*self._held, *self._released],
             "workers": self.workers(),
             "format": state.FORMAT,
-            "outdated": self._outdated,
+            "awaited": self._awaited,
         }
         self.pipeline.state.rows.put(state.HEARTBEATS + self.node.name, beat)
 

@@ -3,7 +3,7 @@
 Format 2 adds settled records and the change log's cursors.  Every row of format 1 stays valid in it.
 
 1. A hub of format 1 checks the stored format only at its start.  So the state stays at format 1 until the heartbeat of
-   every hub announces format 2.  Then the node that merges raises it.
+   every hub announces format 2, and all their nodes are in reach.  Then the node that merges raises it.
 2. Each one-way flow finishes its backlog of rows, and goes on with the change log; see `outbound/backlog.py`.
 3. The node that merges settles the records of each entity, a slice at a time, with a checkpoint in the same batch.
    That changes no version and adds nothing to the change log, so nothing is delivered again.
@@ -14,6 +14,7 @@ from __future__ import annotations
 import itertools
 import logging
 import time
+from typing import Any
 
 from msgspec import Struct
 
@@ -28,6 +29,7 @@ log = logging.getLogger("crdtsync.hub")
 SLICE = 200
 REST_FACTOR = 1  # converting takes at most half of the time
 RETIRED_AFTER = 3600  # s without a heartbeat, after which a member that is in reach is taken to run no hub any more
+STARTING_SECONDS = 60  # but a member that has just come back may be about to start its hub
 
 
 class Progress(Struct, array_like=True):
@@ -37,22 +39,34 @@ class Progress(Struct, array_like=True):
     done: bool = False
 
 
-def outdated_nodes(store: State) -> list[str]:
-    """The other members whose hubs cannot read the latest format.  One that is stopped or cut off may come back."""
-    beats = {name: beat for name, beat in store.rows.items(state.HEARTBEATS) if beat.get("format", 1) < state.FORMAT}
-    beats.pop(store.node.name, None)
-    members = store.node.status()["members"] if beats else {}
-    return [
-        name
-        for name, beat in beats.items()
-        if name in members
-        and members[name]["state"] == "member"
-        and (members[name]["absent"] is not None or time.time() - beat["time"] < RETIRED_AFTER)
-    ]
+class OtherHubs:
+    """The other members that have had a hub, as far as they keep the state at its format."""
+
+    def __init__(self, store: State) -> None:
+        self._store = store
+        self._in_reach_since: dict[str, float] = {}
+
+    def awaited(self) -> list[str]:
+        """Those that may run an old hub.  Call it with every heartbeat.
+
+        One that is out of reach may come back with the old version, and its own copy of the state would let that start.
+        """
+        beats, now = dict(self._store.rows.items(state.HEARTBEATS)), time.monotonic()
+        beats.pop(self._store.node.name, None)
+        members = self._store.node.status()["members"] if beats else {}
+        names = [name for name in beats if name in members and members[name]["state"] == "member"]
+        in_reach = [name for name in names if members[name]["absent"] is None]
+        self._in_reach_since = {name: self._in_reach_since.get(name, now) for name in in_reach}
+        return [name for name in names if name not in in_reach or self._may_run_old_hub(name, beats[name], now)]
+
+    def _may_run_old_hub(self, name: str, beat: dict[str, Any], now: float) -> bool:
+        if beat.get("format", 1) >= state.FORMAT:
+            return False
+        return bool(time.time() - beat["time"] < RETIRED_AFTER or now - self._in_reach_since[name] < STARTING_SECONDS)
 
 
 def raise_format(pipeline: Pipeline) -> None:
-    """Call it on the node that merges, once no node is outdated."""
+    """Call it on the node that merges, once no node is awaited."""
     store = pipeline.state
     with pipeline.lock:
         if not cursors.load_all(store):  # hubs of format 1 have left gaps in the change log
