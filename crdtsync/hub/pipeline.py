@@ -30,6 +30,7 @@ from crdtsync.hub import state
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.links.edit import ACCUMULATING
+from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.event_log import EventLog
 from crdtsync.hub.logs.stats import Stats
@@ -183,3 +184,11 @@ class Pipeline:
 
     def paused(self, flow: Flow) -> bool:
         return self.state.rows.get(state.PAUSED + flow.name) is not None
+
+    def entities_with_row_readers(self) -> set[str]:
+        """Those with a one-way flow that has no cursor in the change log yet."""
+        return {
+            route.flow.entity
+            for name, route in self.routes.items()
+            if route.flow.outbound and not route.two_way and cursors.load(self.state, name, route.fingerprint) is None
+        }

@@ -6,13 +6,11 @@ A flow without a cursor follows the records' rows through the store's change fee
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from crdtsync.hub import codec, state
-from crdtsync.hub.config.routes import Route
 from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.state import State
 
@@ -54,12 +52,6 @@ def load(store: State, flow: str, fingerprint: str) -> Cursor | None:
 def load_all(store: State) -> dict[str, Cursor]:
     """By flow."""
     return {item.key.removeprefix(state.CURSORS): _decode(item.value) for item in store.bucket.items(state.CURSORS)}
-
-
-def entities_with_row_readers(store: State, routes: Iterable[Route]) -> set[str]:
-    """Those with a one-way flow that has no cursor yet."""
-    one_way = [route for route in routes if route.flow.outbound and not route.two_way]
-    return {route.flow.entity for route in one_way if load(store, route.flow.name, route.fingerprint) is None}
 
 
 def lag(store: State, cursor: Cursor) -> Lag:

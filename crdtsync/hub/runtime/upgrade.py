@@ -89,7 +89,7 @@ def _convert_slice(pipeline: Pipeline, entity: str) -> bool:
     progress = Progress(*store.rows.get(state.CONVERTED + entity, ()))
     if progress.done or not pipeline.layouts[entity].settles:
         return False
-    if entity in cursors.entities_with_row_readers(store, pipeline.routes.values()):
+    if entity in pipeline.entities_with_row_readers():
         return False  # such a flow would deliver the records that are converted
     row_keys = list(itertools.islice(store.bucket.keys(prefix, after=progress.after), SLICE))
     with pipeline.work() as work:

@@ -62,8 +62,7 @@ class Retainer:
 
     def _segments(self) -> None:
         """A segment's end tells a flow that it has missed pages.  So it stays for every flow that may need that."""
-        change_log, routes = self._pipeline.change_log, self._pipeline.routes.values()
-        without_cursor = cursors.entities_with_row_readers(self._store, routes)
+        change_log, without_cursor = self._pipeline.change_log, self._pipeline.entities_with_row_readers()
         readers = cursors.load_all(self._store).values()
         for entity, segment, end in change_log.segments():
             unread = any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers)
