@@ -24,8 +24,8 @@ cdef class Draft:
     cdef dict waiting  # name -> row keys that were written but are not in its view yet
     cdef Py_ssize_t seen  # entries of `keys` that are in a view or in `waiting`
     cdef Py_ssize_t view_bytes
-    # Entries of `keys` from `seen` up to this one are registers in top-level fields. They cannot change the type of
-    # another such register's field, so flat records need no view of their own rows.
+    # Entries of `keys` from `seen` up to this one are registers in top-level fields, or lie outside any map. They
+    # cannot change the type of another such register's field, so flat records need no view of them.
     cdef Py_ssize_t flat_until
 
     def __init__(
@@ -149,9 +149,12 @@ cdef class Draft:
         if place.levels and not is_live(before):
             if not fits_field(self.view(place.name, place.prefix), place.prefix, NULL):
                 return False
-        return self.put(
+        self.put(
             rowkey, before, written(fast_path, self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, argument)
         )
+        if not place.levels and self.flat_until + 1 == PyList_GET_SIZE(self.keys):
+            self.flat_until += 1
+        return True
 
     cdef bytes get(self, bytes rowkey):
         cdef PyObject* found = PyDict_GetItemWithError(self.rows, rowkey)

@@ -2,6 +2,7 @@
 
 cdef enum:
     BLOCK_LEAST = 64  # initial capacity: this many entries of this many bytes each
+    FREED_WITHOUT_GIL = 4 << 20  # bytes; the system takes milliseconds to unmap that much
     SORT_ROUNDS = 4  # radix sorts by successive parts of the keys, after which a comparison sort does the rest
     INSERTED_MAX = 16  # entries that an insertion sort handles, such as the fields of a record
 
@@ -29,6 +30,13 @@ cdef class Entries:
     cdef size_t space
 
     def __dealloc__(self):
+        if self.used >= FREED_WITHOUT_GIL:
+            with nogil:
+                self.free_blocks()
+        else:
+            self.free_blocks()
+
+    cdef void free_blocks(self) noexcept nogil:
         PyMem_RawFree(self.entries)
         PyMem_RawFree(self.data)
 

@@ -6,91 +6,148 @@ cdef enum:
     KEY_MAX = 511  # LMDB's limit
     LOG_KEY = 16
     ENTRY_HEAD = 6  # bytes of the two lengths before a packed entry
+    # Rows that are gathered with the GIL, in about a millisecond, and then encoded without it. Smaller slices would spend
+    # most of their time waiting to get the GIL back.
+    SLICE_ROWS = 12000
     # Less work keeps the GIL, because getting it back from a busy thread takes far longer.
     ROWS_WITHOUT_GIL = 2000
     BYTES_WITHOUT_GIL = 1 << 20
 
 
 cdef struct DirtyRow:
-    # A row to encode. The `data` of an absent string is NULL.
-    BlockText rowkey
-    BlockText image
-    BlockText old
-    BlockText long_key  # the physical key, if the row key is too long to be part of it
+    # A row to encode, as owned references to bytes. NULL: there is none.
+    PyObject* rowkey
+    PyObject* image
+    PyObject* old
+    PyObject* long_key  # the physical key, if the row key is too long to be part of it
 
 
-def table_rows(uint32_t number, list rows not None, dict origin not None, changes, physical):
+def table_rows(uint32_t number, dict rows not None, dict origin not None, changes, physical):
     cdef _RowEncoder encoder = _RowEncoder(number, changes)
-    encoder.gather(rows, origin, physical)
-    if encoder.count >= ROWS_WITHOUT_GIL or encoder.size >= BYTES_WITHOUT_GIL:
-        with nogil:
+    cdef Py_ssize_t position = 0, total = PyDict_GET_SIZE(rows)
+    while encoder.gather(rows, &position):
+        encoder.complete(origin, physical)
+        if encoder.count >= ROWS_WITHOUT_GIL or encoder.gathered_bytes >= BYTES_WITHOUT_GIL:
+            with nogil:
+                encoder.encode_all()
+        else:
             encoder.encode_all()
-    else:
-        encoder.encode_all()
+        encoder.release()
+        if PyDict_GET_SIZE(rows) != total:
+            raise RuntimeError("dictionary changed size during iteration")
+        PyErr_CheckSignals()
     return encoder.more, encoder.tombstones, encoder.size, encoder.digest()
 
 
 @cython.final
 @cython.internal
 cdef class _RowEncoder:
-    # One call of `table_rows`. It owns all the bytes that it points to, whatever other threads do with the arguments.
+    # One call of `table_rows`. It owns the rows of the current slice, whatever other threads do with the dicts.
     cdef uint32_t number
     cdef Entries put, log, marks, gone, stale, alive
-    cdef list owned
     cdef DirtyRow* rows
-    cdef Py_ssize_t count
+    cdef Py_ssize_t count, gathered_bytes
     cdef long long more, tombstones, size
     cdef Hash added, taken_away
     cdef Buffer hashed
 
     def __cinit__(self, uint32_t number, changes):
         open_buffer(&self.hashed)
-        self.number, self.owned = number, []
+        self.number = number
         self.put, self.log, self.marks = <Entries?>changes[0], <Entries?>changes[1], <Entries?>changes[2]
         self.gone, self.stale, self.alive = <Entries?>changes[3], <Entries?>changes[4], <Entries?>changes[5]
+        self.rows = <DirtyRow*>PyMem_RawMalloc(SLICE_ROWS * sizeof(DirtyRow))
+        if self.rows == NULL:
+            raise MemoryError
 
     def __dealloc__(self):
+        self.release()
         close_buffer(&self.hashed)
         PyMem_RawFree(self.rows)
 
-    cdef int gather(self, list rows, dict origin, physical) except -1:
-        cdef Py_ssize_t at, count = PyList_GET_SIZE(rows)
-        cdef bytes rowkey, image, long_key
+    cdef int gather(self, dict rows, Py_ssize_t* position) except -1:
+        """Take the next slice of a dict. Returns False at its end."""
+        cdef PyObject* key
+        cdef PyObject* image
+        cdef Py_ssize_t ahead = position[0], at
         cdef DirtyRow* row
-        self.rows = <DirtyRow*>PyMem_RawMalloc((count + 1) * sizeof(DirtyRow))
-        if self.rows == NULL:
-            raise MemoryError
-        for at in range(count):
-            if at % DICT_PROBES == 0 and PyDict_GET_SIZE(origin):
-                hint_origins(origin, rows, at)
-            rowkey, image = rows[at]
-            if rowkey is None:
+        self.gathered_bytes = 0
+        for at in range(-DICT_PROBES, SLICE_ROWS):
+            if PyDict_Next(rows, &ahead, &key, &image):  # so that the cache misses overlap
+                hint(key)
+                hint(image)
+            if at < 0:
+                continue
+            if not PyDict_Next(rows, position, &key, &image):
+                break
+            if <object>key is None:
                 raise TypeError("row key must be bytes")
-            long_key = None
-            if PyBytes_GET_SIZE(rowkey) > PLAIN_MAX:
-                long_key = physical(self.number, rowkey)
+            row = &self.rows[at]
+            row.rowkey = row.image = row.old = row.long_key = NULL
+            self.count += 1
+            self.own(&row.rowkey, <object>key)
+            self.own(&row.image, <object>image)
+        return self.count > 0
+
+    cdef int complete(self, dict origin, physical) except -1:
+        """Add the rows' old versions and long keys."""
+        cdef Py_ssize_t at
+        cdef DirtyRow* row
+        cdef bytes long_key
+        for at in range(self.count):
+            row = &self.rows[at]
+            if PyDict_GET_SIZE(origin):
+                if at % DICT_PROBES == 0:
+                    self.hint_origins(origin, at)
+                self.own(&row.old, origin.get(<object>row.rowkey))
+            if text_in(row.rowkey).size > PLAIN_MAX:
+                long_key = physical(self.number, <object>row.rowkey)
                 if not PREFIX <= len(long_key) <= KEY_MAX:
                     raise ValueError("a physical key has 4 to 511 bytes")
-            row = &self.rows[at]
-            self.own(&row.rowkey, rowkey)
-            self.own(&row.image, image)
-            self.own(&row.old, origin.get(rowkey) if PyDict_GET_SIZE(origin) else None)
-            self.own(&row.long_key, long_key)
-            if image is not None:
-                self.size += row.rowkey.size + row.image.size
-        self.count = count
+                self.own(&row.long_key, long_key)
         return 0
 
-    cdef inline int own(self, BlockText* text, bytes data) except -1:
-        text.data, text.size = NULL, 0
-        if data is not None:
-            self.owned.append(data)
-            text[0] = block_text(data)
+    cdef int hint_origins(self, dict origin, Py_ssize_t first) except -1:
+        """Prefetch the entries in `origin` of the next rows."""
+        cdef Py_hash_t hashes[DICT_PROBES]
+        cdef unsigned char which[DICT_PROBES]
+        cdef const dict_entry* entries[DICT_PROBES]
+        cdef Py_ssize_t at, count = min(<Py_ssize_t>DICT_PROBES, self.count - first)
+        for at in range(count):
+            hashes[at], which[at] = hash(<object>self.rows[first + at].rowkey), <unsigned char>at
+        dict_probe(<PyObject*>origin, hashes, which, count, entries)
         return 0
+
+    cdef inline int own(self, PyObject** place, data) except -1:
+        if data is None:
+            return 0
+        if type(data) is not bytes:
+            raise TypeError("row keys and rows must be bytes")
+        Py_INCREF(data)
+        place[0] = <PyObject*>data
+        self.gathered_bytes += PyBytes_GET_SIZE(data)
+        return 0
+
+    cdef void release(self) noexcept:
+        cdef Py_ssize_t at
+        for at in range(self.count):
+            self.hint_row(at + DICT_PROBES)
+            Py_XDECREF(self.rows[at].rowkey)
+            Py_XDECREF(self.rows[at].image)
+            Py_XDECREF(self.rows[at].old)
+            Py_XDECREF(self.rows[at].long_key)
+        self.count = 0
+
+    cdef inline void hint_row(self, Py_ssize_t at) noexcept nogil:
+        if at < self.count:
+            hint(self.rows[at].rowkey)
+            hint(self.rows[at].image)
+            hint(self.rows[at].old)
 
     cdef int encode_all(self) except -1 nogil:
         cdef Py_ssize_t at
         for at in range(self.count):
+            self.hint_row(at + 4)
             self.encode(&self.rows[at])
         return 0
 
@@ -98,24 +155,26 @@ cdef class _RowEncoder:
         cdef Key key
         cdef Image new_row, old_row
         cdef bint is_dead = False, was_dead = False
-        make_key(&key, self.number, row)
+        cdef BlockText rowkey = text_in(row.rowkey), image = text_in(row.image), old = text_in(row.old)
+        make_key(&key, self.number, rowkey, text_in(row.long_key))
         empty_image(&new_row, PRESENCE)
         empty_image(&old_row, PRESENCE)
-        if row.image.data != NULL:
-            parse_at(row.image.data, row.image.size, &new_row)
+        if image.data != NULL:
+            parse_at(image.data, image.size, &new_row)
             is_dead = dead(&new_row)
             if not is_dead:
-                add_row_hash(&self.added, &self.hashed, row.rowkey, &new_row)
+                add_row_hash(&self.added, &self.hashed, rowkey, &new_row)
             self.more += 1
-        if row.old.data != NULL:
-            parse_at(row.old.data, row.old.size, &old_row)
+            self.size += rowkey.size + image.size
+        if old.data != NULL:
+            parse_at(old.data, old.size, &old_row)
             was_dead = dead(&old_row)
             if not was_dead:
-                add_row_hash(&self.taken_away, &self.hashed, row.rowkey, &old_row)
+                add_row_hash(&self.taken_away, &self.hashed, rowkey, &old_row)
             self.more -= 1
             add_log_entries(&old_row, &new_row, &key, False, self.stale)
-        if row.image.data != NULL:
-            put_row(self.put, &key, row.rowkey, row.image)
+        if image.data != NULL:
+            put_row(self.put, &key, rowkey, image)
             add_log_entries(&new_row, &old_row, &key, True, self.log)
         else:
             put_key(self.gone, &key)
@@ -133,45 +192,18 @@ cdef class _RowEncoder:
         return <object>high << 64 | <object>low
 
 
-def table_slices(dict rows not None, Py_ssize_t size):
-    cdef Py_ssize_t position = 0, count = 0, total = PyDict_GET_SIZE(rows)
-    while count < total:
-        if PyDict_GET_SIZE(rows) != total:
-            raise RuntimeError("dictionary changed size during iteration")
-        some = next_rows(rows, &position, max(size, 1))
-        if not some:
-            return
-        count += len(some)
-        yield some
+cdef extern from "Python.h":  # a bytes object never changes, so its owner may read it without the GIL
+    const char* owned_bytes_data "PyBytes_AS_STRING"(PyObject* data) nogil
+    Py_ssize_t owned_bytes_size "PyBytes_GET_SIZE"(PyObject* data) nogil
 
 
-cdef list next_rows(dict rows, Py_ssize_t* position, Py_ssize_t most):
-    """Return the next items of a large dict. Their cache misses overlap, unlike those of its iterator."""
-    cdef PyObject* key
-    cdef PyObject* image
-    cdef Py_ssize_t ahead = position[0], at
-    cdef list found = []
-    for at in range(-DICT_PROBES, most):
-        if PyDict_Next(rows, &ahead, &key, &image):
-            hint_object(key)
-            hint_object(image)
-        if at >= 0:
-            if not PyDict_Next(rows, position, &key, &image):
-                break
-            found.append(row_pair(<object>key, <object>image))
-    return found
-
-
-cdef int hint_origins(dict origin, list rows, Py_ssize_t first) except -1:
-    """Prefetch the entries in `origin` of the next rows."""
-    cdef Py_hash_t hashes[DICT_PROBES]
-    cdef unsigned char which[DICT_PROBES]
-    cdef const dict_entry* entries[DICT_PROBES]
-    cdef Py_ssize_t at, count = min(<Py_ssize_t>DICT_PROBES, PyList_GET_SIZE(rows) - first)
-    for at in range(count):
-        hashes[at], which[at] = hash(rows[first + at][0]), <unsigned char>at
-    dict_probe(<PyObject*>origin, hashes, which, count, entries)
-    return 0
+cdef inline BlockText text_in(PyObject* data) noexcept nogil:
+    """Return the content of a bytes object. For NULL, its `data` is NULL."""
+    cdef BlockText text
+    text.data, text.size = NULL, 0
+    if data != NULL:
+        text.data, text.size = <const unsigned char*>owned_bytes_data(data), owned_bytes_size(data)
+    return text
 
 
 cdef struct Key:
@@ -180,14 +212,14 @@ cdef struct Key:
     Py_ssize_t size
 
 
-cdef void make_key(Key* key, uint32_t number, const DirtyRow* row) noexcept nogil:
-    if row.long_key.data != NULL:
-        key.size = row.long_key.size
-        memcpy(key.data, row.long_key.data, key.size)
+cdef void make_key(Key* key, uint32_t number, BlockText rowkey, BlockText long_key) noexcept nogil:
+    if long_key.data != NULL:
+        key.size = long_key.size
+        memcpy(key.data, long_key.data, key.size)
         return
-    key.size = PREFIX + row.rowkey.size
+    key.size = PREFIX + rowkey.size
     big32(key.data, number)
-    memcpy(key.data + PREFIX, row.rowkey.data, row.rowkey.size)
+    memcpy(key.data + PREFIX, rowkey.data, rowkey.size)
 
 
 cdef int put_key(Entries out, const Key* key) except -1 nogil:

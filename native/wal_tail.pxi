@@ -8,7 +8,7 @@ cdef enum:
     RUN = 1 << 29
     UNMAPPED_RECORDS = 8  # about as many pwrite calls as cost one page fault and its write protection
     ZEROS_SIZE = 1 << 16
-    LARGE_RECORD = 1 << 20  # bytes from which checksumming and copying a record is worth releasing the GIL
+    LARGE_RECORD = 1 << 18  # bytes from which checksumming and copying a record is worth releasing the GIL
 
 from clmul cimport crc_blocks, has_clmul
 
@@ -208,13 +208,18 @@ cdef class WalTail:
         cdef Py_ssize_t offset = self.offset
         cdef unsigned char* at
         cdef Py_buffer mapping
+        cdef int file = self.file if self.bypasses_mapping() else -1
         self.check_room(RECORD_SIZE + size)
         PyObject_GetBuffer(self.memory.obj, &mapping, PyBUF_WRITABLE)  # now nothing can unmap it
         at = self.base + offset
         with nogil:
             encode_head(head, <uint32_t>size | flags, &crc, number, synced, payload, size)
-            memcpy(at, head, RECORD_SIZE)
-            memcpy(at + RECORD_SIZE, payload, size)
+            if (
+                file < 0 or pwrite(file, head, RECORD_SIZE, offset) != RECORD_SIZE
+                or pwrite(file, payload, size, offset + RECORD_SIZE) != size
+            ):
+                memcpy(at, head, RECORD_SIZE)
+                memcpy(at + RECORD_SIZE, payload, size)
         PyBuffer_Release(&mapping)
         return self.added(RECORD_SIZE + size, crc)
 

@@ -129,7 +129,6 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         row_read,
         table_read,
         table_rows,
-        table_slices,
     )
     from crdtsync.kernels.pure.tokens import token_unwrap, token_wrap
     from crdtsync.kernels.pure.values import registers_read, value_pack
@@ -235,7 +234,6 @@ else:
         singles_gather,
         table_read,
         table_rows,
-        table_slices,
         texts_check,
         texts_pack,
         token_unwrap,
@@ -382,7 +380,6 @@ __all__ = [
     "singles_gather",
     "table_read",
     "table_rows",
-    "table_slices",
     "texts_check",
     "texts_pack",
     "token_unwrap",

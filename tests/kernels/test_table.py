@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import random
+import sys
 from typing import Any, NamedTuple
 
 import pytest
@@ -44,10 +45,10 @@ class EncodedChanges(NamedTuple):
     alive: list[bytes]
 
 
-def encode_changes(which: str, number: int, keys: list[bytes], rows: Any, origin: Any) -> tuple[Any, EncodedChanges]:
+def encode_changes(which: str, number: int, rows: Any, origin: Any) -> tuple[Any, EncodedChanges]:
     module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
     out = TableChanges(*(module.Entries() for _ in range(6)))
-    counts = module.table_rows(number, [(key, rows[key]) for key in keys], origin, out, physical)
+    counts = module.table_rows(number, rows, origin, out, physical)
     pairs = [list(entries.pairs(0, len(entries))) for entries in out]
     return counts, EncodedChanges(pairs[0], pairs[1], pairs[2], *(list(entries) for entries in out[3:]))
 
@@ -57,7 +58,7 @@ def test_implementations_encode_alike() -> None:
         rng = random.Random(seed)
         rows, origin = random_changes(rng)
         number = rng.choice((1, 2**32 - 1))
-        results = [encode_changes(which, number, list(rows), rows, origin) for which in implementations()]
+        results = [encode_changes(which, number, rows, origin) for which in implementations()]
         assert all(result == results[0] for result in results)
 
 
@@ -68,19 +69,19 @@ def test_slices_that_are_encoded_without_the_gil_give_the_same_changes_and_error
         some, old = random_changes(rng)
         rows, origin = rows | some, origin | old
     rows[b""] = load("pure").presence_add(None, 1, 1)  # too short for the compiled hash
-    results = [encode_changes(which, 1, list(rows), rows, origin) for which in implementations()]
+    results = [encode_changes(which, 1, rows, origin) for which in implementations()]
     assert all(result == results[0] for result in results)
     for broken, problem in ((b"", "empty"), (b"\x09", "unknown row kind"), (b"\2\1\1", "cut off")):
         for which in implementations():
             with pytest.raises(ValueError, match=problem):
-                encode_changes(which, 1, [*rows, b"last"], rows | {b"last": broken}, origin)
+                encode_changes(which, 1, rows | {b"last": broken}, origin)
 
 
 def test_encoded_changes_match_the_changed_rows() -> None:
     rng = random.Random(7)
     rows, origin = random_changes(rng)
     for which in implementations():
-        (more, dead, size, digest), out = encode_changes(which, 9, list(rows), rows, origin)
+        (more, dead, size, digest), out = encode_changes(which, 9, rows, origin)
         new = {key: image for key, image in rows.items() if image is not None}
         assert more == len(new) - sum(old is not None for old in origin.values())
         assert dead == sum(map(row_dead, new.values())) - sum(row_dead(old) for old in origin.values() if old)
@@ -127,7 +128,7 @@ def test_implementations_read_rows_alike() -> None:
     rng = random.Random(3)
     for _ in range(cases(60)):
         rows, origin = random_changes(rng)
-        _, out = encode_changes("pure", 9, list(rows), rows, origin)
+        _, out = encode_changes("pure", 9, rows, origin)
         pairs = sample_pairs(rng, out.rows, 6)
         result = read_with("table_read", pairs, 495, [(b"kept", b"")])
         good = [decode_row(*pair) if len(pair[0]) < 495 else None for pair in pairs]
@@ -154,7 +155,7 @@ def test_implementations_read_the_log_alike() -> None:
     rng = random.Random(4)
     for _ in range(cases(60)):
         rows, origin = random_changes(rng)
-        _, out = encode_changes("pure", 9, list(rows), rows, origin)
+        _, out = encode_changes("pure", 9, rows, origin)
         pairs = sample_pairs(rng, out.log, 4)
         result = read_with("log_read", pairs, 511, [])
         good = [decode_log(*pair) if len(pair[0]) == 16 else None for pair in pairs]
@@ -168,7 +169,7 @@ def test_implementations_read_one_row_alike() -> None:
     for _ in range(cases(60)):
         rows, origin = random_changes(rng)
         keys = [key for key, image in rows.items() if image is not None]
-        _, out = encode_changes("pure", 9, keys, rows, origin)
+        _, out = encode_changes("pure", 9, {key: rows[key] for key in keys}, origin)
         at = rng.randrange(len(keys))
         (pair,) = sample_pairs(rng, [out.rows[at]], 6)
         number = rng.choice((9, 9, 9, 10))
@@ -203,12 +204,26 @@ def test_packed_entries_have_one_format_and_read_back(which: str) -> None:
         module.entries_pack(entries, 0, 9)
 
 
+def test_rows_of_several_slices_are_encoded_once_in_order() -> None:
+    k = load("pure")
+    rows = {b"%d\0l" % seq: k.latest_set(None, 1, seq, 5, b"x") for seq in range(1, 12_100)}
+    del rows[b"7\0l"]  # leaves a hole in the dict
+    origin = {key: k.latest_set(None, 2, 1, 4, b"old") for key in list(rows)[::50]}
+    results = [encode_changes(which, 1, rows, origin) for which in implementations()]
+    assert all(result == results[0] for result in results)
+    assert [decode_row(*pair) for pair in results[0][1].rows] == list(rows.items())
+
+
 @pytest.mark.parametrize("which", implementations())
-def test_slices_have_every_row_once_in_order(which: str) -> None:
+def test_encoding_refuses_other_types_and_a_changing_dict_and_keeps_no_reference(which: str) -> None:
     module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
-    rows = random_changes(random.Random(1))[0]
-    del rows[next(iter(rows))]  # leaves a hole in the dict
-    pairs = list(rows.items())
-    for size in (1, 7, 100, len(pairs), 500):
-        assert list(module.table_slices(rows, size)) == [pairs[at : at + size] for at in range(0, len(pairs), size)]
-    assert list(module.table_slices({}, 5)) == []
+    out = TableChanges(*(module.Entries() for _ in range(6)))
+    image = load("pure").latest_set(None, 1, 1, 5, b"x")
+    references = sys.getrefcount(image)
+    for key, new, old in ((None, None, None), ("text", None, None), (b"b", 5, None), (b"b", None, 5)):
+        with pytest.raises(TypeError):
+            module.table_rows(1, {b"a": image, key: new}, {b"a": image, key: old}, out, physical)
+    rows = {bytes(1000): image, b"a": image}
+    with pytest.raises(RuntimeError, match="changed size"):
+        module.table_rows(1, rows, {}, out, lambda number, key: rows.clear() or physical(number, key))
+    assert sys.getrefcount(image) == references

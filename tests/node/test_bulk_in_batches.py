@@ -107,3 +107,17 @@ def test_records_that_were_read_as_missing_are_found_after_a_large_batch_and_its
         shutil.copytree(tmp_path / "store", tmp_path / "crashed")
     with crdtsync.open(tmp_path / "crashed") as node:
         assert node.get_many(records) == list(records.values())
+
+
+def test_records_between_other_writes_see_the_types_of_their_fields(node):
+    node.map("first").update({"a": 1})
+    with pytest.raises(FieldTypeError), node.batch():
+        node.set_many(["m"], [1])
+        node.map("m").pncounter("n").increment()
+        node.set_many(["m"], [2])
+        node.update_many({"m": {"n": 5}})
+    with node.batch():
+        for number in range(3):
+            node.set_many(["m", "other"], [number, number])
+            node.update_many({"m": {"n": number, f"f{number}": 1}})
+    assert (node.map("m").value, node.lwwregister("m").value) == ({"f0": 1, "f1": 1, "f2": 1, "n": 2}, 2)

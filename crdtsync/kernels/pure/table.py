@@ -8,7 +8,6 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Callable, Iterator
-from itertools import islice
 from typing import NamedTuple
 
 from crdtsync.kernels.pure.digest import MASK, rows_digest
@@ -50,7 +49,7 @@ def encode_log(key: bytes, row: bytes) -> bytes:
 
 def table_rows(
     number: int,
-    rows: list[tuple[bytes, bytes | None]],
+    rows: dict[bytes, bytes | None],
     origin: dict[bytes, bytes | None],
     changes: tuple[Entries, Entries, Entries, Entries, Entries, Entries],
     physical: Callable[[int, bytes], bytes],
@@ -59,11 +58,11 @@ def table_rows(
 
     `changes` is a TableChanges, and `physical` returns the physical key for a row key that is too long. Returns the
     change in the number of rows, the change in the number of tombstones, the bytes of keys and rows written, and the
-    change in the digest modulo 2^128. The compiled kernel releases the GIL if there is much to encode.
+    change in the digest modulo 2^128. `rows` must not change meanwhile; the compiled kernel releases the GIL.
     """
-    more = dead = size = 0
+    more = dead = size = digest = 0
     out = TableChanges(*changes)
-    for rowkey, image in rows:
+    for rowkey, image in rows.items():
         old = origin.get(rowkey)
         key = NUMBER.pack(number) + rowkey if len(rowkey) <= PLAIN_MAX else physical(number, rowkey)
         is_dead, dots = (False, NO_DOTS) if image is None else (row_dead(image), row_log_dots(image))
@@ -80,15 +79,8 @@ def table_rows(
         if is_dead != was_dead:
             dead += is_dead - was_dead
             (out.marks if is_dead else out.alive).add_keys([key])
-    before = [(rowkey, origin.get(rowkey)) for rowkey, _ in rows]
-    return more, dead, size, (rows_digest(rows) - rows_digest(before)) & MASK
-
-
-def table_slices(rows: dict[bytes, bytes | None], size: int) -> Iterator[list[tuple[bytes, bytes | None]]]:
-    """Yield the items of `rows`, which must not change meanwhile, in lists of up to `size` for `table_rows`."""
-    items = iter(rows.items())
-    while some := list(islice(items, max(size, 1))):
-        yield some
+        digest += rows_digest([(rowkey, image)]) - rows_digest([(rowkey, old)])
+    return more, dead, size, digest & MASK
 
 
 def pairs_take(pairs: Iterator[tuple[bytes, bytes]], most: int, size: int) -> tuple[Pairs, bool]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.vector import Clock, join
-from crdtsync.kernels import TableChanges, table_rows, table_slices
+from crdtsync.kernels import TableChanges, table_rows
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.table.encoding import BUCKETS, DEAD, LOG, ROWS, encode_meta, physical, prefix
@@ -14,9 +14,6 @@ from crdtsync.storage.util.assign import Attribute
 
 DROP_ROWS = 20_000  # rows of dropped buckets that one checkpoint deletes from each database
 DROPPABLE = (ROWS, LOG, DEAD)
-# Rows per kernel call. It holds the GIL for about a millisecond to gather them, and encodes them without it. Smaller
-# slices would spend most of their time waiting to get the GIL back from a busy writer.
-SLICE = 12_000
 
 
 class FrozenBucket(NamedTuple):
@@ -68,10 +65,7 @@ def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
         tally.long_keys = True
         return physical(number, rowkey)
 
-    for some in table_slices(rows, SLICE):  # in slices, so that other threads can run
-        more, dead, size, digest = table_rows(number, some, origin, table_changes, long_key)
-        tally.rows, tally.dead, tally.size = tally.rows + more, tally.dead + dead, tally.size + size
-        tally.digest += digest
+    tally.rows, tally.dead, tally.size, tally.digest = table_rows(number, rows, origin, table_changes, long_key)
     return tally
 
 
