@@ -4,6 +4,7 @@ cdef enum:
     BY_ASSIGNMENT = 100  # special case for lwwregister.assign, which may write no row
     BY_FIELDS = 101  # the assignments of a flat record; see records.pxi
     FEW_OPERATIONS = 8  # too few to be worth prefetching for
+    PAGE_OPERATIONS = 500
     VIEW_BYTES_MAX = 16 << 20  # packed keys that one draft holds; further keys take the slow path
 
 
@@ -16,6 +17,7 @@ cdef class Draft:
     cdef dict rows
     cdef dict before
     cdef list keys
+    cdef bint is_page  # it has so many operations that caching their keys would cost more than it saves
     # Views: packed keys (see objects.pxi) that include the transaction's writes, updated lazily from `keys`.
     cdef str name  # the current key: the one requested last
     cdef bytes head  # a row key or prefix of the current key
@@ -58,6 +60,7 @@ cdef class Draft:
         cdef int fast_path = SLOW_PATH
         cdef PlaceState place
         cdef bint done
+        self.is_page = len(operations) >= PAGE_OPERATIONS
         while first < len(operations) and self.bucket is not None:
             if first % DICT_PROBES == 0 and len(operations) - first > FEW_OPERATIONS:
                 self.hint_registers(operations, first)
@@ -204,7 +207,9 @@ cdef class Draft:
         if self.views is not None:
             packed = self.views.get(name, DECLINED)
         if packed is DECLINED:
-            packed = self.bucket.objects.get(self.bucket, name, False) if self.view_bytes < VIEW_BYTES_MAX else None
+            packed = None
+            if self.view_bytes < VIEW_BYTES_MAX:
+                packed = self.bucket.objects.get(self.bucket, name, False, self.is_page)
         elif packed is not None:
             self.view_bytes -= len(<bytes>packed)
         self.name, self.head, self.packed = name, head, packed

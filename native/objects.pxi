@@ -304,14 +304,15 @@ cdef class ObjectCache:
         self.size += entry.value_bytes
         return self.evict(0)
 
-    cdef bytes get(self, BucketState bucket, str name, bint reading):
+    cdef bytes get(self, BucketState bucket, str name, bint reading, bint in_passing=False):
         """Return the packed rows of a key, or None if the slow path is needed. Needs the store's lock.
 
-        Without `reading`, the key is about to be written and may well be new, so its absence is not cached.
+        Without `reading`, the key is about to be written and may well be new, so its absence is not cached. `in_passing`
+        marks one of many keys that are written in turn. It is cached only if a memtable shows that it is written often.
         """
         cdef _Cached entry = self.lookup(bucket, name)
         cdef bytes packed, head
-        cdef bint large = False
+        cdef bint large = False, recent = False
         if entry is not None:
             return entry.packed
         head = name_prefix(name, b"", NAME_MAX)
@@ -319,8 +320,8 @@ cdef class ObjectCache:
             return None
         self.loading = True
         try:
-            packed = self.load(bucket, head, &large)
-            if large or (packed is not None and (reading or PyBytes_GET_SIZE(packed))):
+            packed = self.load(bucket, head, &large, &recent)
+            if large or (packed is not None and (reading or PyBytes_GET_SIZE(packed)) and (recent or not in_passing)):
                 self.add(bucket, name, packed)
         except self.table_error:  # the slow path hits the error again and reports it
             return None
@@ -328,8 +329,11 @@ cdef class ObjectCache:
             self.loading = False
         return packed
 
-    cdef bytes load(self, BucketState bucket, bytes head, bint* large):
-        """Merge a key's rows from the memtables and the table. None: too large, a long row key, or corruption."""
+    cdef bytes load(self, BucketState bucket, bytes head, bint* large, bint* recent):
+        """Merge a key's rows from the memtables and the table. None: too large, a long row key, or corruption.
+
+        `recent` receives whether the memtables have any of them.
+        """
         if self.is_new(bucket, head):
             return b""
         cdef list keys = []
@@ -341,6 +345,7 @@ cdef class ObjectCache:
         ):
             large[0] = True
             return None
+        recent[0] = PyList_GET_SIZE(keys) > 0
         if PyList_GET_SIZE(keys) > 1:
             keys.sort()
         open_buffer(&merge.out)

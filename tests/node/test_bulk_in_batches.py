@@ -121,3 +121,18 @@ def test_records_between_other_writes_see_the_types_of_their_fields(node):
             node.set_many(["m", "other"], [number, number])
             node.update_many({"m": {"n": number, f"f{number}": 1}})
     assert (node.map("m").value, node.lwwregister("m").value) == ({"f0": 1, "f1": 1, "f2": 1, "n": 2}, 2)
+
+
+def test_a_page_of_updates_checks_and_changes_records_that_are_only_in_the_table(tmp_path):
+    names = [f"m{number}" for number in range(600)]
+    with crdtsync.open(tmp_path) as node:
+        node.update_many({name: {"a": 0, "b": 0} for name in names})
+        node.map(names[-1]).pncounter("n").increment()
+    with crdtsync.open(tmp_path) as node:
+        with pytest.raises(FieldTypeError):
+            node.update_many({name: {"n": 5} for name in names})
+        for turn in (1, 2, 3):
+            with node.batch():
+                node.update_many({name: {"a": turn} for name in names})
+                node.update_many({name: {"a": turn, "c": -turn} for name in names})
+        assert node.get_many(names[:-1]) == [{"a": 3, "b": 0, "c": -3}] * 599
