@@ -24,7 +24,7 @@ def rows_digest(list rows not None):
     return <object>total.high << 64 | <object>total.low
 
 
-cdef int add_row_hash(Hash* total, Buffer* scratch, BlockText key, const Image* row) except -1 nogil:
+cdef inline int add_row_hash(Hash* total, Buffer* scratch, BlockText key, const Image* row) except -1 nogil:
     """Add the hash of a live row to `total`."""
     cdef Hash hash
     put_hashed(scratch, key, row)

@@ -151,7 +151,7 @@ cdef int fail_unknown(const char* what, int value, Py_ssize_t offset) except -1 
     return -1
 
 
-cdef int parse_kind(const unsigned char* data, Py_ssize_t size) except -1 nogil:
+cdef inline int parse_kind(const unsigned char* data, Py_ssize_t size) except -1 nogil:
     if size == 0:
         return fail(b"image is empty", 0)
     if data[0] > CELL:
@@ -159,7 +159,7 @@ cdef int parse_kind(const unsigned char* data, Py_ssize_t size) except -1 nogil:
     return data[0]
 
 
-cdef int parse_head(Cursor* cursor, Image* image) except -1 nogil:
+cdef inline int parse_head(Cursor* cursor, Image* image) except -1 nogil:
     cdef uint64_t number, actor, seq, previous = 0
     image.data = cursor.data
     image.size = cursor.end
