@@ -27,13 +27,15 @@ cdef class ItemBuilder:
 
     cdef object for_intent(self, Row row, key, dict values, dict changed, intent, ref):
         """`items.item_for_intent`. `values` are all that the flow writes, and `changed` the intent's."""
-        write = self.write(row, key, self.shaped(values), self.shaped(changed), ref, self.shaped(intent.known), intent.id)
+        known = self.shaped(intent.known)
+        write = self.write(row, key, self.shaped(values), self.shaped(changed), ref, known, intent.id)
         return self.item_type(write, changed, "", "", intent)
 
     cdef object write(self, Row row, key, data, changed, ref, known, id):
         time, correlation = row.decoded(row.time), row.decoded(row.correlation)
         key_data = {self.key_column: key}
-        return self.writes.make((key, key_data, data, changed, False, False, ref, known, id, row.version, time, correlation))
+        fields = key, key_data, data, changed, False, False, ref, known, id, row.version, time, correlation
+        return self.writes.make(fields)
 
     cdef dict selected(self, Row row):
         """`Mapper.select`."""

@@ -32,7 +32,8 @@ cdef class Maker:
         self.defaults = tuple([field.default for field in fields])
         for index, field in enumerate(fields):
             slot = getattr(kind, field.name)
-            if type(slot) is not _types.MemberDescriptorType or (<PyMemberDescrObject*>slot).d_member.type != T_OBJECT_EX:
+            is_member = type(slot) is _types.MemberDescriptorType
+            if not is_member or (<PyMemberDescrObject*>slot).d_member.type != T_OBJECT_EX:
                 raise TypeError(f"{kind.__name__}.{field.name} is not a slot")
             self.offsets[index] = (<PyMemberDescrObject*>slot).d_member.offset
 

@@ -7,7 +7,7 @@
 
 @cython.final
 cdef class SettledReader:
-    """Reads one flow's records of one page. `flow` is an `edits.settled.SettledFlow`."""
+    """Reads one flow's records of one page. `flow` is an `edits.settled.SettledEdits`."""
 
     cdef SettledRows records
     cdef Row row
@@ -58,8 +58,7 @@ cdef class SettledReader:
         link.has_created, link.created = True, INITIAL
         if not (arrival.origin.baseline or as_time(arrival.time, &link.created)) or not self.note(link, arrival):
             return None
-        self.publish(key, "create", {}, values, arrival)
-        return "applied"
+        return "applied" if self.publish(key, "create", {}, values, arrival) else None
 
     cdef object update(self, key, dict values, reading):
         cdef Row row = self.row
@@ -74,8 +73,7 @@ cdef class SettledReader:
         if arrival.event.own and self.has_written(link):
             if not (is_newer and self.take_echo(link) and self.note(&row.links[link], arrival)):
                 return None
-            self.records.store(key, None, None)
-            return "unchanged"
+            return "unchanged" if self.records.store(key, None, None) else None
         if self.is_valid is not None and (len(values) != row.field_count or not self.is_valid(reading.values)):
             return None
         return self.take_edits(key, link, arrival, is_newer)
@@ -91,7 +89,7 @@ cdef class SettledReader:
         return True
 
     cdef bint has_written(self, int link) noexcept:
-        return self.row.links[link].copy != COPY_NONE or self.has_part(link, SEEN)
+        return self.row.links[link].creation != NOT_SENT or self.has_part(link, SEEN)
 
     cdef bint has_part(self, int link, Part part) noexcept:
         cdef Py_ssize_t index
@@ -115,17 +113,17 @@ cdef class SettledReader:
 
     cdef bint take_echo(self, int link) except -1:
         cdef Row row = self.row
-        cdef Copy copy = row.links[link].copy
+        cdef Creation creation = row.links[link].creation
         cdef Py_ssize_t index
-        if copy == COPY_ECHOED:
+        if creation == ECHOED:
             return False
         for index in range(row.field_count):
             if not self.take_echoed_field(&row.fields[index], link):
                 return False
-        if copy == COPY_SENT:
-            row.links[link].copy = COPY_ECHOED
-        elif copy == COPY_ANSWERED:
-            row.finish_copy(link)
+        if creation == SENT:
+            row.links[link].creation = ECHOED
+        elif creation == ANSWERED:
+            row.finish_creation(link)
         return True
 
     cdef bint take_echoed_field(self, Field* field, int link) except -1:
@@ -133,7 +131,7 @@ cdef class SettledReader:
         cdef Cell* cell = &field.cells[link]
         if not self.is_changed(field, link):
             return not cell.parts & PENDING
-        if not (cell.parts & SEEN or (row.links[link].copy == COPY_DONE and field.winner == ORIGINAL)):
+        if not (cell.parts & SEEN or (row.links[link].creation == DONE and field.winner == ORIGINAL)):
             return False  # the hub has not written this value, so the system has computed it
         if cell.parts & PENDING:
             if not row.same(cell.pending, field.given):
@@ -164,10 +162,8 @@ cdef class SettledReader:
             return "unchanged"
         if not self.note(&row.links[link], arrival):
             return None
-        if new:
-            self.publish(key, "update", old, new, arrival)
-        else:
-            self.records.store(key, None, None)
+        if not (self.publish(key, "update", old, new, arrival) if new else self.records.store(key, None, None)):
+            return None
         return "applied" if edited else "unchanged"
 
     cdef bint may_edit(self, key) except -1:
@@ -216,7 +212,8 @@ cdef class SettledReader:
         old[name], new[name] = row.decoded(before), <object>field.given_value
         for other in range(row.link_count):
             cell = &field.cells[other]
-            if other != link and not cell.parts & LACKS and not equal_bytes(row.links[other].name, span_of(self.store_name)):
+            is_store = equal_bytes(row.links[other].name, span_of(self.store_name))
+            if other != link and not cell.parts & LACKS and not is_store:
                 row.set_known(field, other, cell.differs if cell.parts & DIFFERS else before)
         return True
 
@@ -231,8 +228,8 @@ cdef class SettledReader:
                     return False
         return True
 
-    cdef int publish(self, key, kind, dict old, dict new, arrival) except -1:
-        """`merge.publishing.publish`."""
+    cdef bint publish(self, key, kind, dict old, dict new, arrival) except -1:
+        """`merge.publishing.publish`. Returns false if the row is too large."""
         cdef Row row = self.row
         origin, correlation, trace = arrival.origin, arrival.correlation, arrival.trace
         time = origin.received if origin.baseline else arrival.time
@@ -243,10 +240,11 @@ cdef class SettledReader:
             row.traces = row.packed(self.flow.extend_traces(row.decoded(row.traces), version, trace))
         else:
             row.traces = span_of(EMPTY_LIST)
-        self.records.store(key, new, None)
+        if not self.records.store(key, new, None):
+            return False
         transaction = arrival.event.transaction
         self.changes.append(self.change_type(key, version, kind, time, self.system, transaction, correlation, old, new))
-        return 0
+        return True
 
 
 cdef Edit next_edit(Cell* cell, Span old, Time time) noexcept:

@@ -8,8 +8,8 @@ cdef enum:
     LINK_FIELDS = 11  # of `SettledLink`
     VERSION_STEP = 1000
 
-cdef enum Copy:
-    COPY_NONE, COPY_SENT, COPY_ANSWERED, COPY_ECHOED, COPY_DONE
+cdef enum Creation:
+    NOT_SENT, SENT, ANSWERED, ECHOED, DONE
 
 cdef enum Part:
     # What a cell has. Each is one of the containers of a `SettledLink`.
@@ -23,6 +23,7 @@ cdef Time NEVER = Time(-2, False)
 cdef Time BLANK = Time(-1, False)
 cdef Time INITIAL = Time(0, False)
 cdef double TICK = 1e-6
+cdef str EXISTS = ""  # as in `links.edit`
 cdef bytes MARK = b"\x81\x02"
 cdef bytes EXISTS_NOT_ERASED = b"\xc3\xc2"
 cdef bytes EMPTY_MAP = b"\x80", EMPTY_LIST = b"\x90"
@@ -63,7 +64,7 @@ cdef struct Link:
     Span ref
     bint has_created
     Time created
-    Copy copy
+    Creation creation
 
 
 cdef inline bint take_mark(Span* rest) noexcept:
@@ -72,7 +73,7 @@ cdef inline bint take_mark(Span* rest) noexcept:
 
 
 cdef inline bint under_way(Link* link) noexcept:
-    return link.copy != COPY_NONE and link.copy != COPY_DONE
+    return link.creation != NOT_SENT and link.creation != DONE
 
 
 @cython.final
@@ -169,7 +170,7 @@ cdef class Row:
     cdef int add_link(self, Span name) noexcept:
         """Add a link that has no state of its own, and return its index. There must be room."""
         cdef Py_ssize_t index
-        self.links[self.link_count] = Link(name, span_of(NO_VERSION), Time(0, True), NIL_SPAN, False, NEVER, COPY_NONE)
+        self.links[self.link_count] = Link(name, span_of(NO_VERSION), Time(0, True), NIL_SPAN, False, NEVER, NOT_SENT)
         for index in range(self.field_count):
             self.fields[index].cells[self.link_count].parts = 0
         self.link_count += 1
@@ -227,19 +228,21 @@ cdef class Row:
             if cell.parts & LACKS:
                 continue
             if self.links[index].has_created:
-                cell.edit = Edit(BLANK if is_nil(field.value) else self.links[index].created, field.value, NIL_SPAN, NEVER)
+                cell.edit = Edit(self.links[index].created, field.value, NIL_SPAN, NEVER)
+                if is_nil(field.value):
+                    cell.edit.time = BLANK
                 cell.parts |= EDIT
-            if self.links[index].copy == COPY_DONE:
+            if self.links[index].creation == DONE:
                 cell.seen = time
                 cell.parts |= SEEN
         field.cells[0].edit.value = NIL_SPAN
         field.winner = 0
 
-    cdef void finish_copy(self, int link) noexcept:
+    cdef void finish_creation(self, int link) noexcept:
         """The hub's creation of the record in a system has been both answered and echoed."""
         cdef Py_ssize_t index
         cdef Field* field
-        self.links[link].copy = COPY_DONE
+        self.links[link].creation = DONE
         for index in range(self.field_count):
             field = &self.fields[index]
             if field.winner != ORIGINAL:
@@ -314,7 +317,7 @@ cdef class Row:
         cdef int index = self.add_link(NIL_SPAN)
         cdef Link* link = &self.links[index]
         cdef Span created
-        cdef int64_t copy
+        cdef int64_t creation
         if not (
             take_struct(rest, LINK_FIELDS)
             and take_value(rest, &link.name)
@@ -322,11 +325,11 @@ cdef class Row:
             and take_time(rest, &link.synced)
             and take_value(rest, &link.ref)
             and take_value(rest, &created)
-            and take_integer(rest, &copy)
-            and copy <= COPY_DONE
+            and take_integer(rest, &creation)
+            and creation <= DONE
         ):
             return False
-        link.copy, link.has_created = <Copy>copy, not is_nil(created)
+        link.creation, link.has_created = <Creation>creation, not is_nil(created)
         return (
             (not link.has_created or take_time(&created, &link.created))
             and self.read_part(rest, index, EDIT)
@@ -409,7 +412,7 @@ cdef class Row:
             put_time(out, link.created)
         else:
             put_span(out, NIL_SPAN)
-        put_whole(out, link.copy)
+        put_whole(out, link.creation)
         self.put_parts(out, index, EDIT)
         self.put_parts(out, index, SEEN)
         self.put_parts(out, index, DIFFERS)
@@ -482,14 +485,15 @@ cdef class SettledRows:
 
     cdef Row row
     cdef dict rows, link_rows, expanded
+    cdef Py_ssize_t bytes_max  # of a row
     cdef list writers  # (the name of a two-way flow's link, the same packed)
     cdef readonly dict changed  # by key, the updates for the map of each record whose row has changed
     cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
 
     def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
-                  dict expanded not None, writers):
+                  dict expanded not None, writers, Py_ssize_t bytes_max):
         self.row = Row(codec, unpack)
-        self.rows, self.link_rows, self.expanded = rows, link_rows, expanded
+        self.rows, self.link_rows, self.expanded, self.bytes_max = rows, link_rows, expanded, bytes_max
         self.writers = [(name, codec.pack(name)) for name in writers]
         self.changed, self.due = {}, {name: [] for name in writers}
 
@@ -502,15 +506,21 @@ cdef class SettledRows:
         packed = self.rows.get(key)
         return packed is not None and key not in self.link_rows and key not in self.expanded and self.row.read(packed)
 
-    cdef int store(self, key, dict updates, planned_by) except -1:
-        """Keep `row` as the record's row. The link `planned_by` is being written to, so the record is not due there."""
-        self.rows[key] = self.row.pack()
+    cdef bint store(self, key, dict updates, planned_by) except -1:
+        """Keep `row` as the record's row. Returns false, and has changed nothing, if it is too large.
+
+        The link `planned_by` is being written to, so the record is not due there.
+        """
+        cdef bytes packed = self.row.pack()
+        if len(packed) > self.bytes_max:
+            return False
+        self.rows[key] = packed
         earlier = self.changed.get(key)
         self.changed[key] = earlier | updates if earlier and updates else earlier or updates
         for name, packed_name in self.writers:
             if name != planned_by and self.is_due(self.row.find_link(packed_name)):
                 (<list>self.due[name]).append(key)
-        return 0
+        return True
 
     cdef bint is_due(self, int link) except -1:
         cdef Py_ssize_t index

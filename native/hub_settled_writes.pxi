@@ -7,7 +7,7 @@
 
 @cython.final
 cdef class SettledWriter:
-    """For one flow and one batch. `flow` is an `outbound.settled.SettledFlow`."""
+    """For one flow and one batch. `flow` is an `outbound.settled.SettledWrites`."""
 
     cdef SettledRows records
     cdef Row row
@@ -28,14 +28,14 @@ cdef class SettledWriter:
         if not self.records.load(key):
             return False
         link = self.row.find_link(self.link_name)
-        if link >= 0 and self.row.links[link].copy != COPY_SENT:
+        if link >= 0 and self.row.links[link].creation != SENT:
             return self.plan_update(key, link, intent_id, items)
         return not self.flow.creates or self.plan_creation(key, link, intent_id, items)
 
     cdef bint plan_creation(self, key, int link, intent_id, list items) except -1:
         cdef Row row = self.row
         cdef Py_ssize_t index
-        cdef dict values = {}, times = {}, creation
+        cdef dict values = {}, times = {}, with_exists
         if row.link_count == LINKS_MAX:
             return False
         for index in range(row.field_count):
@@ -44,19 +44,21 @@ cdef class SettledWriter:
                 return False
             values[name] = row.decoded(row.fields[index].value)
             times[name] = time_object(row.time_of(&row.fields[index]))
-        creation = values.copy()
-        creation[""], times[""] = True, time_object(row.links[0].created)
-        intent = self.intent_type(intent_id, creation, times, {}, -INFINITY)
+        with_exists = values.copy()
+        with_exists[EXISTS], times[EXISTS] = True, time_object(row.links[0].created)
+        intent = self.intent_type(intent_id, with_exists, times, {}, -INFINITY)
         if self.builder is None:
             item = self.flow.item_for(key, self.records.rows[key], intent, None)
         else:
             item = self.builder.for_intent(row, key, values, values.copy(), intent, None)
-        if item is not None:
-            items.append(item)
-            if link < 0:
-                link = row.add_link(span_of(self.link_name))
-                row.links[link].copy = COPY_SENT
-                self.records.store(key, None, self.link)
+        if item is None:
+            return True
+        if link < 0:
+            link = row.add_link(span_of(self.link_name))
+            row.links[link].creation = SENT
+            if not self.records.store(key, None, self.link):
+                return False
+        items.append(item)
         return True
 
     cdef bint plan_update(self, key, int link, intent_id, list items) except -1:
@@ -89,10 +91,11 @@ cdef class SettledWriter:
             item = self.flow.item_for(key, self.records.rows[key], intent, ref)
         else:
             item = self.builder.for_intent(row, key, self.builder.selected(row), values.copy(), intent, ref)
-        if item is not None:
-            items.append(item)
-            if first_write:
-                self.records.store(key, None, self.link)
+        if item is None:
+            return True
+        if first_write and not self.records.store(key, None, self.link):
+            return False
+        items.append(item)
         return True
 
     cdef bint sends(self, name) except -1:
@@ -112,8 +115,9 @@ cdef class SettledWriter:
             return self.note_stored(item, None, now)
         if event.deleted or event.aliases:
             return False
-        if not (symmetric and includes(event.data, item.write.changed)) and not self.flow.is_stored_unchanged(item, event):
-            return False
+        if not (symmetric and includes(event.data, item.write.changed)):
+            if not self.flow.is_stored_unchanged(item, event):
+                return False
         time = event.time
         return self.note_stored(item, event.ref, time if time is not None and time <= now else now)
 
@@ -126,21 +130,20 @@ cdef class SettledWriter:
         link = row.find_link(self.link_name)
         if link < 0 or not as_time(when, &row.links[link].synced):
             return False
-        if "" in intent.values:
+        if EXISTS in intent.values:
             if row.version != write.version or not self.confirm_creation(link):
                 return False
         elif not self.confirm_update(link, intent):
             return False
         if ref is not None:
             row.links[link].ref = row.packed(ref)
-        self.records.store(write.key, None, None)
-        return True
+        return self.records.store(write.key, None, None)
 
     cdef bint confirm_creation(self, int link) noexcept:
-        if self.row.links[link].copy == COPY_SENT:
-            self.row.links[link].copy = COPY_ANSWERED
-        elif self.row.links[link].copy == COPY_ECHOED:
-            self.row.finish_copy(link)
+        if self.row.links[link].creation == SENT:
+            self.row.links[link].creation = ANSWERED
+        elif self.row.links[link].creation == ECHOED:
+            self.row.finish_creation(link)
         else:
             return False
         return True

@@ -42,6 +42,7 @@ class SettledRows:
         link_rows: dict[str, Any],
         expanded: dict[str, Any],
         writers: Iterable[str],
+        bytes_max: int,
     ) -> Self: ...
 
 @final

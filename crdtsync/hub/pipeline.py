@@ -13,7 +13,11 @@ An edit passes through these stages, a page at a time.  `pages.py` has what they
 | 7. write      | `outbound` | items                 | a connector's results                           |
 | 8. confirm    | `outbound` | items and results     | links and dead letters, which are committed too |
 
-`inbound/intake.py` runs the first five, and `outbound/delivery.py` the last three.
+`inbound/intake.py` runs the first five, and `outbound/delivery.py` the last three, each in threads of their own.
+Between them is the store: `outbound/backlog.py` finds there which records a flow has to deliver.
+
+Every record can take this way, and one that a shop has always does.  For the ordinary changes of a settled record, as
+between two databases, stages 3 and 4 and the two-way planning have compiled shortcuts; see `records/`.
 """
 
 from __future__ import annotations
@@ -122,14 +126,28 @@ class Pipeline:
 
     def _layout_of(self, entity: str) -> Layout:
         standing, links = self.standing, merged_links(self.links[entity])
-        policies = {field.merge for field in self.config.entities[entity].fields.values()}
-        exact = not any(route.rules.history for route in self.routes.values() if route.links in links)
-        fits = exact and policies.isdisjoint({"ledger", *ACCUMULATING})
-        # A settled row holds all links.  If two nodes wrote different ones during a partition, one would be lost.
-        one_writer = standing.alone or (len(links) <= 1 and all(i.system in standing.systems for i in links.values()))
-        settles = standing.format >= 2 and standing.merging and fits and one_writer
         writers = [route.flow for route in self.routes.values() if route.two_way and route.flow.outbound]
-        return Layout(links, settles, standing.alone, frozenset(flow.link for flow in writers if flow.entity == entity))
+        may_settle = standing.format >= 2 and standing.merging and self._writes_all(links)
+        return Layout(
+            links,
+            settles=may_settle and self._fits_settled_form(entity, links),
+            alone=standing.alone,
+            writers=frozenset(flow.link for flow in writers if flow.entity == entity),
+        )
+
+    def _writes_all(self, links: dict[str, LinkInfo]) -> bool:
+        """A settled row holds all links.  If two nodes wrote different ones during a partition, one would be lost."""
+        if self.standing.alone:
+            return True
+        return len(links) <= 1 and all(link.system in self.standing.systems for link in links.values())
+
+    def _fits_settled_form(self, entity: str, links: dict[str, LinkInfo]) -> bool:
+        """Whether all its systems have exact logs, and each of its values is that of one edit."""
+        if any(route.rules.history for route in self.routes.values() if route.links in links):
+            return False
+        return all(
+            field.merge not in ("ledger", *ACCUMULATING) for field in self.config.entities[entity].fields.values()
+        )
 
     @property
     def merging(self) -> bool:
@@ -157,7 +175,7 @@ class Pipeline:
                 for record in records.expanded.values():
                     if record.to_merge:
                         self._merge(work, record)
-            self.committer.commit(work, merging=self.merging or self.standing.alone)
+            self.committer.commit(work, owns_records=self.merging or self.standing.alone)
 
     def _merge(self, work: Work, record: Record) -> None:
         if not self.merging:

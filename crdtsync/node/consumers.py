@@ -257,6 +257,8 @@ class FeedReader:
     def _commit_if_idle(self) -> None:
         """Move the cursor past the changes of other keys, so that a quiet prefix neither lags nor expires."""
         now = time.monotonic()
+        if self.more and isinstance(self._scan, LogScan) and self._scan.has_ignored:
+            return  # only the caller commits past ignored writes, once it has had the batch that stands for them
         if not self._skipped or (self._skipped < IDLE_EVENTS and now < self._saved_at + IDLE_SECONDS):
             return
         with suppress(CrdtsyncError):  # the node takes no writes now: the next read tries again

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 import crdtsync
 from crdtsync.hub import parse, state
-from crdtsync.hub.commit.followers import Follower
+from crdtsync.hub.commit.followers import MapFollower
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.edits import settled as edits
 from crdtsync.hub.inbound.intake import Intake
@@ -32,6 +32,7 @@ from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.records.settling import essentials
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
+from crdtsync.node import consumers
 from tests.hub.helpers import flow, system
 from tests.hub.schedules import Clock
 
@@ -207,7 +208,7 @@ def play(monkeypatch):
 def shortcuts(monkeypatch):
     """Counts the events and the results that the compiled routines have taken."""
     counts = Counter()
-    shortcut, confirm = edits.SettledFlow.shortcut, outbound.SettledFlow.confirm
+    shortcut, confirm = edits.SettledEdits.shortcut, outbound.SettledWrites.confirm
 
     def counted_shortcut(self, work):
         take = shortcut(self, work)
@@ -224,8 +225,8 @@ def shortcuts(monkeypatch):
         counts["confirm", True] += sum(taken)
         return taken
 
-    monkeypatch.setattr(edits.SettledFlow, "shortcut", counted_shortcut)
-    monkeypatch.setattr(outbound.SettledFlow, "confirm", counted_confirm)
+    monkeypatch.setattr(edits.SettledEdits, "shortcut", counted_shortcut)
+    monkeypatch.setattr(outbound.SettledWrites, "confirm", counted_confirm)
     return counts
 
 
@@ -284,7 +285,7 @@ def test_only_writes_of_services_are_read_back_from_settled_records():
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
         consumer = node.consumer("c", "item:", records=True, snapshot=False)
-        pipeline.committer.followers["c"] = Follower(consumer, "item")
+        pipeline.committer.map_followers["item"] = MapFollower(consumer, "item")
         apply(pipeline, "a", 1, "JKL")
         node.map("item:K")["y"] = "api"
         apply(pipeline, "a", 2, "JL")
@@ -348,3 +349,36 @@ def test_a_damaged_row_is_refused_or_read_but_never_crashes(data):
             apply(pipeline, "a", 3, "K")
         except (ValueError, TypeError, LookupError, ArithmeticError, AssertionError):
             assert node.get("item:K") == {"x": 2}
+
+
+def test_keys_that_were_handed_over_are_due_again_after_a_failure(monkeypatch):
+    """The consumer must not commit by itself past ignored batches, however many it has to pass."""
+    monkeypatch.setattr(consumers, "IDLE_SECONDS", 0)
+    monkeypatch.setattr(consumers, "SKIP_STEPS", 3)
+    keys = [f"K{number}" for number in range(20)]
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(TWO_WAY))
+        with closing(Backlog(pipeline, pipeline.routes["b.item"])) as backlog:
+            for _ in iter(partial(backlog.next, 0), None):
+                backlog.commit()
+            for key in keys:
+                apply(pipeline, "a", 1, [key])
+            assert backlog.next(0).keys == keys  # and their write fails
+        with closing(Backlog(pipeline, pipeline.routes["b.item"])) as backlog:
+            assert {key for due in iter(partial(backlog.next, 0), None) for key in due.keys} == set(keys)
+
+
+def test_a_large_record_in_many_systems_expands_before_its_row_is_too_large():
+    names = "abcde"
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(
+            node, parse("[entities.item]" + "".join(system(name) + flow(name, "both") for name in names))
+        )
+        for version, source in enumerate(names * 2, 1):
+            data = {"id": "K", "text": str(version % 10) * 125_000}
+            for name in (source, *names.replace(source, "")):
+                assert name == source or deliver(pipeline, name, "K") == ["K"]
+                event = Event("", data, time=1000.0 + version, version=version, own=name != source)
+                Intake(pipeline, name).apply([event], Origin("stream", 2000))
+            assert node.get("item:K") == {"text": data["text"]}
+        assert not list(node.keys(state.DEAD_LETTERS))

@@ -93,3 +93,20 @@ def test_an_order_that_is_cancelled_after_a_crash_returns_its_stock(hub, systems
     assert running.node.get("item:K")["stock"] == 7
     order(2, 0)
     assert running.node.get("item:K")["stock"] == 10
+
+
+def test_a_record_that_a_service_deletes_during_its_first_merge_is_deleted(hub, systems, monkeypatch):
+    """Its count is in the store before the rest of the record is."""
+    running, commit = ready(hub(ITEMS)), Committer.commit
+    settle(running, systems)
+
+    def delete_first(*arguments, **options):
+        if "item:L" in running.node:
+            monkeypatch.undo()
+            running.node.delete("item:L")
+            time.sleep(0.3)  # for the thread that follows services' writes
+        commit(*arguments, **options)
+
+    monkeypatch.setattr(Committer, "commit", delete_first)
+    systems["a"].put("L", "items", stock=1)
+    until(lambda: systems["a"].get("L", None, "items") is None)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from crdtsync import errors
-from crdtsync.hub.commit.followers import Follower
+from crdtsync.hub.commit.followers import FlowFollower, MapFollower
 from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.records.work import Work
@@ -30,12 +30,14 @@ REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.
 class Committer:
     def __init__(self, store: State, change_log: ChangeLog) -> None:
         self._store, self._change_log = store, change_log
-        self.followers: dict[str, Follower] = {}  # by the name of their consumer.  Their threads add and remove them
+        # Their threads add and remove them.
+        self.map_followers: dict[str, MapFollower] = {}  # by entity
+        self.flow_followers: dict[str, FlowFollower] = {}  # by flow
 
     def is_untouched(self, entity: str) -> bool:
         """Whether every write by a service to one of an entity's maps has been merged."""
-        followers = list(self.followers.values())
-        return any(each.entity == entity and not each.link and each.consumer.caught_up for each in followers)
+        follower = self.map_followers.get(entity)
+        return follower is not None and follower.consumer.caught_up
 
     def post_movements(self, work: Work) -> None:
         """Write the movements.  They go before the merge, which reads the levels.
@@ -54,24 +56,23 @@ class Committer:
                         bucket.map(post.record).ledger(post.ledger).post(post.id, post.amount, at=post.time)
                     size += len(posts)
 
-    def commit(self, work: Work, *, merging: bool = False) -> None:
-        """Write everything else.  Raises one of REFUSED, possibly after some batches were written."""
-        followers = list(self.followers.values())
-        untold = [follower for follower in followers if not follower.hand_over(work)]
+    def commit(self, work: Work, *, owns_records: bool = False) -> None:
+        """Write everything else.  Raises one of REFUSED, possibly after some batches were written.
+
+        `owns_records`: this node is the one that writes the records' own rows, and not only those of its links.
+        """
+        flows = list(self.flow_followers.values())
+        followers: list[MapFollower | FlowFollower] = [*self.map_followers.values(), *flows]
+        for flow in flows:
+            flow.hand_over(work)
         try:
-            for parts in _batches(parts_of(work, merging=merging)):
-                entities = {part.entity for part in parts}
-                expanded = {part.entity for part in parts if part.expanded}
-                idle = [
-                    follower.consumer
-                    for follower in followers
-                    if follower.entity not in (entities if follower in untold else expanded)
-                ]
-                self._write([*parts, self._logged_changes(work, parts)], idle)
+            for batch in _batches(parts_of(work, owns_records=owns_records)):
+                ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)]
+                self._write([*batch, self._logged_changes(work, batch)], ignored_by)
         finally:
-            for follower in followers:
-                if follower.entity in work.entities:
-                    follower.committed.set()
+            for flow in flows:
+                if flow.entity in work.entities:
+                    flow.committed.set()
 
     def _logged_changes(self, work: Work, parts: list[Part]) -> Part:
         """The change log's rows for the records of a batch."""

@@ -1,38 +1,53 @@
-"""This node's own readers of the change feed, which need not read back a batch of settled records.
+"""This node's own consumers of the change feed, which need not read back a batch of settled records.
 
-A settled record's map gets every value that changes, so only another write can make the two differ.  And the compiled
-shortcuts know which two-way flows have something to write, so those are handed the keys.  All this is kept in memory:
-a consumer that is opened again reads those batches after all.
+All this is kept in memory.  A consumer that is opened again reads those batches after all.
 """
 
 from __future__ import annotations
 
 import threading
 from collections import deque
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from crdtsync.hub.commit.rows import Part
 from crdtsync.hub.records.work import Work
 
 if TYPE_CHECKING:
     from crdtsync import Consumer
 
 
-class Follower:
-    """A consumer of one entity: that of a two-way flow, or the one that looks for edits by services."""
+class MapFollower:
+    """Looks for services' edits in the maps of an entity."""
 
-    def __init__(self, consumer: Consumer, entity: str, link: str = "", handed_max: int = 0) -> None:
-        """`link` is the two-way flow's."""
-        self.consumer, self.entity, self.link, self._handed_max = consumer, entity, link, handed_max
+    def __init__(self, consumer: Consumer, entity: str) -> None:
+        self.consumer, self.entity = consumer, entity
+
+    def may_ignore(self, batch: Sequence[Part]) -> bool:
+        """A settled record's map gets every value that changes, so only another write can make the two differ.
+
+        The merge of an expanded record leaves out the values that the map had when it was read, so it is checked.
+        """
+        return not any(part.entity == self.entity and part.expanded for part in batch)
+
+
+class FlowFollower:
+    """Looks for the records that a two-way flow has to write.  It is handed the keys of the settled ones."""
+
+    def __init__(self, consumer: Consumer, entity: str, link: str, handed_max: int) -> None:
+        self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
         self.handed: deque[str] = deque()  # deliver these before committing the consumer
         self.committed = threading.Event()  # set after each unit of work on the entity
+        self._has_all = True  # it was handed all that is due in the current unit of work
 
-    def hand_over(self, work: Work) -> bool:
-        """Add the settled records that are due to `handed`.  Returns False if there is no room for them."""
-        records = work.entities.get(self.entity)
-        if not self.link or records is None or records.settled is None:
-            return True
-        due = records.settled.due[self.link]
-        if due and len(self.handed) + len(due) > self._handed_max:
-            return False
-        self.handed.extend(due)
-        return True
+    def hand_over(self, work: Work) -> None:
+        """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written."""
+        if (records := work.entities.get(self.entity)) is None:
+            return
+        due = [] if records.settled is None else records.settled.due[self._link]
+        self._has_all = not due or len(self.handed) + len(due) <= self._handed_max
+        if self._has_all:
+            self.handed.extend(due)
+
+    def may_ignore(self, batch: Sequence[Part]) -> bool:
+        return all(self._has_all and not part.expanded for part in batch if part.entity == self.entity)

@@ -10,9 +10,9 @@ from msgspec import Struct
 from crdtsync.hub import codec
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
 from crdtsync.hub.records.settling import settle
 from crdtsync.hub.records.work import EntityWork, Work
-from crdtsync.hub.state import ROW_BYTES_MAX
 
 PackedRows = dict[str, bytes | None]  # by key; None deletes a row
 NO_LINK = Link()
@@ -39,14 +39,14 @@ class Part(Struct):
         return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
 
 
-def parts_of(work: Work, *, merging: bool) -> Iterator[Part]:
-    """In the order in which to write them.  `merging`: this node merges, so it writes the records' own rows."""
+def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
+    """In the order in which to write them."""
     yield from (Part({key: packed}) for key, packed in _packed(work.early).items())
     for records in work.entities.values():
         if records.settled is not None and (changed := records.settled.changed):
             yield from _settled_parts(records, list(changed), changed)
         for record in records.expanded.values():
-            if (part := _expanded_part(records, record, merging)) is not None:
+            if (part := _expanded_part(records, record, owns_records)) is not None:
                 yield part
     yield from (Part({key: packed}) for key, packed in _packed(work.late).items())
 
@@ -68,8 +68,8 @@ def _settled_parts(
             yield from (one for key in some for one in _settled_parts(records, [key], updates))
 
 
-def _expanded_part(records: EntityWork, record: Record, merging: bool) -> Part | None:
-    rows = _packed(record.rows) | (_settled_rows(records, record) or _expanded_rows(records, record, merging))
+def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> Part | None:
+    rows = _packed(record.rows) | (_settled_rows(records, record) or _expanded_rows(records, record, owns_records))
     updates = record.updates if record.delete else record.unwritten | record.updates
     if not (rows or updates or record.delete):
         return None
@@ -85,7 +85,7 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
         return None
     links = {info.name: records.link(record, prefix) for prefix, info in layout.links.items()}
     settled = settle(record.merged, {name: link for name, link in links.items() if link != NO_LINK})
-    if settled is None or len(packed := settled.pack()) > ROW_BYTES_MAX // 2:  # `Merged.last_settled` needs room
+    if settled is None or len(packed := settled.pack()) > SETTLED_BYTES_MAX:
         return None
     rows: PackedRows = {prefix + record.key: None for prefix in records.link_rows(record.key)}
     rows[records.prefix + record.key] = packed
@@ -101,18 +101,22 @@ def _is_worth_settling(records: EntityWork, record: Record) -> bool:
     return record.merged_changed and records.is_stored_settled(record.key)
 
 
-def _expanded_rows(records: EntityWork, record: Record, merging: bool) -> PackedRows:
-    rows, merged = _link_rows(record, list(record.dirty)), record.merged
-    changed = record.merged_changed
-    if merging and merged.last_settled is not None:
-        with_own_rows = {*record.dirty, *records.link_rows(record.key)} & records.layout.links.keys()
-        if with_own_rows and records.is_stored_settled(record.key):
-            changed = True  # a settled row says that there are none
-        if with_own_rows >= record.inherited.keys() and (changed or with_own_rows):
-            merged.last_settled, changed = None, True
-    if changed:
-        rows[records.prefix + record.key] = merged.pack()
+def _expanded_rows(records: EntityWork, record: Record, owns_records: bool) -> PackedRows:
+    rows = _link_rows(record, list(record.dirty))
+    if owns_records and record.merged.last_settled is not None:
+        _leave_settled_form(records, record)
+    if record.merged_changed:
+        rows[records.prefix + record.key] = record.merged.pack()
     return rows
+
+
+def _leave_settled_form(records: EntityWork, record: Record) -> None:
+    """A record that has expanded carries its last settled row along, until each link in that has a row of its own."""
+    with_own_rows = {*record.dirty, *records.link_rows(record.key)} & records.layout.links.keys()
+    if with_own_rows and records.is_stored_settled(record.key):
+        record.merged_changed = True  # a settled row tells a hub that is alone not to look for link rows
+    if with_own_rows >= record.inherited.keys() and (with_own_rows or record.merged_changed):
+        record.merged.last_settled, record.merged_changed = None, True
 
 
 def _link_rows(record: Record, prefixes: list[str]) -> PackedRows:

@@ -7,7 +7,7 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits import aliases
-from crdtsync.hub.edits.settled import SettledFlow
+from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
@@ -26,7 +26,7 @@ class RecordReader:
     def __init__(self, route: Route, validator: Validator) -> None:
         self._route, self._flow, self._validator = route, route.flow, validator
         self._fields = route.mapper.fields
-        self.settled = SettledFlow(route, validator)
+        self.settled = SettledEdits(route, validator)
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
 
     def take(self, work: Work, reading: Reading) -> Finding:

@@ -24,7 +24,7 @@ from crdtsync.hub.tracing import context
 Shortcut = Callable[[Reading], Finding | None]  # None: the reading is left to the flow's reader
 
 
-class SettledFlow:
+class SettledEdits:
     """What the routine needs to know of a flow."""
 
     finding_type, change_type = Finding, Change

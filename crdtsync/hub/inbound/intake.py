@@ -59,7 +59,7 @@ class Intake:
             seen_ids = pipeline.event_log.seen(self._system, [event.id for event in events if event.id])
             arrivals = arrivals_of(events, origin, state.unique_id()[5:], seen_ids)
             spans = pipeline.spans.page(self._system, arrivals) if pipeline.spans and not origin.baseline else None
-            with spans or nullcontext(), pipeline.work() as work:
+            with spans or nullcontext(), pipeline.work() as work:  # leaving the block merges and commits
                 readings = map_page(arrivals, mappings)
                 findings = find_edits(readings, self._readers, work)
                 summaries = summarise(arrivals, findings)

@@ -4,7 +4,8 @@ A one-way flow reads the change log.  It follows the records' rows through the s
 cannot serve it: for its first copy, after it has fallen behind the log, and while the cluster is at format 1.
 
 A two-way flow always follows the rows, those of its links too.  It writes differences, and one can arise without a
-change of the record, as when the system's edit has lost.
+change of the record, as when the system's edit has lost.  The keys of settled records are handed to it in memory
+instead; see `commit/followers.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections import deque
 from typing import NamedTuple
 
 from crdtsync.hub import compiled, state
-from crdtsync.hub.commit.followers import Follower
+from crdtsync.hub.commit.followers import FlowFollower
 from crdtsync.hub.config.routes import Route, consumer_name
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd, ends_prefix
@@ -108,15 +109,15 @@ class RowReader:
 
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         flow, store = route.flow, pipeline.state
-        self._pipeline, self._flow, self._name = pipeline, flow, consumer_name(route)
+        self._pipeline, self._flow, self._two_way, name = pipeline, flow, route.two_way, consumer_name(route)
         self._prefixes = [state.merged_prefix(flow.entity), *([route.links] if route.two_way else [])]
         prefix = state.entity_prefix(flow.entity) if route.two_way else state.merged_prefix(flow.entity)
-        consumer = store.node.consumer(self._name, prefix, bucket=store.name, values=False, batch_size=flow.batch_size)
-        self._follower = Follower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX)
+        consumer = store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=flow.batch_size)
+        self._follower = FlowFollower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX)
         self._keys: deque[str] = deque()  # that are due before the consumer's position
         self._more = False  # the consumer's last batch was full
         if route.two_way:
-            pipeline.committer.followers[self._name] = self._follower
+            pipeline.committer.flow_followers[flow.name] = self._follower
 
     def next(self, timeout: float) -> Due | None:
         if not self._keys and not self._read(timeout):
@@ -128,7 +129,7 @@ class RowReader:
         """Take a batch of the consumer, then the keys that were handed over in place of the batches that it ignores."""
         follower = self._follower
         follower.committed.clear()
-        is_local = self._name in self._pipeline.committer.followers and self._pipeline.layouts[follower.entity].settles
+        is_local = self._two_way and self._pipeline.layouts[follower.entity].settles
         batch = follower.consumer.next(timeout=0 if is_local else timeout)
         if batch is None and is_local and follower.committed.wait(timeout):  # an ignored batch wakes no consumer
             batch = follower.consumer.next(timeout=0)
@@ -146,7 +147,7 @@ class RowReader:
             self._follower.consumer.commit()
 
     def close(self) -> None:
-        self._pipeline.committer.followers.pop(self._name, None)
+        self._pipeline.committer.flow_followers.pop(self._flow.name, None)
         self._follower.consumer.close()
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from crdtsync.hub._native import SettledWriter
 
 
-class SettledFlow:
+class SettledWrites:
     """What the routines need to know of a flow."""
 
     intent_type = Intent

@@ -15,7 +15,7 @@ from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import item_for_intent
-from crdtsync.hub.outbound.settled import SettledFlow
+from crdtsync.hub.outbound.settled import SettledWrites
 from crdtsync.hub.pages import Invalid, Item, Plan
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Merged
@@ -27,7 +27,7 @@ class TwoWay:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
-        self._settled = SettledFlow(route)
+        self._settled = SettledWrites(route)
         self.failures = Failures(pipeline, route)
 
     # -- plan

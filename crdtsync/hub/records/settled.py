@@ -18,13 +18,15 @@ from msgspec import Struct
 from crdtsync.hub import codec
 from crdtsync.hub.links.edit import BLANK, Edit, Time, Version
 from crdtsync.hub.records.merged import ConflictMark, Published
+from crdtsync.hub.state import ROW_BYTES_MAX
 from crdtsync.hub.tracing.context import TraceMark
 
 # The row is the MessagePack map {2: Settled}.  Every row of format 1 is a list, so no reader of that can misread it.
 MARK = b"\x81\x02"
+SETTLED_BYTES_MAX = ROW_BYTES_MAX // 2  # a larger record is expanded.  `Merged.last_settled` has to hold the row
 
 
-class Copy(IntEnum):
+class Creation(IntEnum):
     """How far the hub has got with creating the record in a system.  The response and the echo come in any order."""
 
     NONE = 0  # the system had the record by itself
@@ -49,7 +51,7 @@ class SettledLink(Struct, array_like=True, gc=False):
     synced: Time
     ref: Any = None
     created: Time | None = None  # when the system created the record, if it did
-    copy: Copy = Copy.NONE
+    creation: Creation = Creation.NONE  # by the hub
     edits: dict[str, Edit] = {}  # a winning edit is stored without its value, which is the record's
     seen: dict[str, Time] = {}  # `Written.seen` of the fields that the hub has written
     differs: dict[str, Any] = {}  # the values in which the system differs from the record

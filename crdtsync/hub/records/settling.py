@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from crdtsync.hub.links.edit import BLANK, EXISTS, NEVER, UNKNOWN, Edit, Time, fields_of
 from crdtsync.hub.links.link import Link, Written
 from crdtsync.hub.records.merged import Merged, Winner
-from crdtsync.hub.records.settled import Copy, Settled, SettledLink
+from crdtsync.hub.records.settled import Creation, Settled, SettledLink
 from crdtsync.hub.spec import STORE
 
 
@@ -40,7 +40,7 @@ def expand(settled: Settled) -> tuple[Merged, dict[str, Link]]:
 def _expanded_link(settled: Settled, index: int) -> Link:
     short, values = settled.links[index], settled.values
     link = Link(short.version, ref=short.ref, synced=short.synced)
-    if short.copy not in (Copy.SENT, Copy.ANSWERED):
+    if short.creation not in (Creation.SENT, Creation.ANSWERED):
         link.known = {**short.known(values), EXISTS: True}
     original = [name for name in values if name not in settled.winners and name not in short.lacks]
     if short.created is not None:
@@ -48,8 +48,8 @@ def _expanded_link(settled: Settled, index: int) -> Link:
         link.edits[EXISTS] = _first_edit(True, short.created)
     for name, edit in short.edits.items():
         link.edits[name] = replace(edit, value=values[name] if settled.winners.get(name) == index else edit.value)
-    if short.copy is not Copy.NONE:
-        _expand_copy(settled, short.copy, original, link)
+    if short.creation is not Creation.NONE:
+        _expand_creation(settled, short.creation, original, link)
     for name, seen in short.seen.items():
         link.written[name] = _arrived(link.known.get(name), seen)
     for name, pending in short.pending.items():
@@ -58,12 +58,12 @@ def _expanded_link(settled: Settled, index: int) -> Link:
     return link
 
 
-def _expand_copy(settled: Settled, copy: Copy, original: list[str], link: Link) -> None:
+def _expand_creation(settled: Settled, creation: Creation, original: list[str], link: Link) -> None:
     """Add what the hub's creation of the record has written."""
-    values, echoed = settled.values, copy in (Copy.ECHOED, Copy.DONE)
-    if copy is Copy.DONE:
+    values, echoed = settled.values, creation in (Creation.ECHOED, Creation.DONE)
+    if creation is Creation.DONE:
         link.written = {name: _arrived(link.known[name], settled.time_of(name)) for name in original}
-    elif copy is Copy.ANSWERED:
+    elif creation is Creation.ANSWERED:
         link.written = {name: Written(value, value, settled.time_of(name)) for name, value in values.items()}
         link.pending = {**values, EXISTS: True}
     else:
@@ -159,7 +159,7 @@ def _short_link(name: str, link: Link, values: dict[str, Any]) -> SettledLink:
         link.synced,
         link.ref,
         created=link.edits[EXISTS].time if EXISTS in link.edits else None,
-        copy=Copy.DONE if EXISTS in link.written else Copy.NONE,
+        creation=Creation.DONE if EXISTS in link.written else Creation.NONE,
         edits=fields_of(link.edits),
         seen={field: write.seen for field, write in link.written.items() if field != EXISTS},
         differs={field: value for field, value in known.items() if values.get(field, UNKNOWN) != value},
@@ -174,7 +174,7 @@ def _is_original(settled: Settled, field: str) -> bool:
     for link in settled.links:
         has_field = field not in link.lacks
         edit = _first_edit(value, link.created) if has_field and link.created is not None else None
-        seen = time if has_field and link.copy is Copy.DONE else None
+        seen = time if has_field and link.creation is Creation.DONE else None
         if (link.edits.get(field), link.seen.get(field)) != (edit, seen):
             return False
     return field not in settled.links[0].lacks

@@ -12,6 +12,7 @@ from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change
 from crdtsync.hub.records import stored
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
 from crdtsync.hub.state import LinkInfo, State
 
 if TYPE_CHECKING:
@@ -52,7 +53,13 @@ class EntityWork:
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
         if layout.settles and compiled.AVAILABLE:
             self.settled = compiled.native.SettledRows(
-                codec.COMPILED, codec.unpack, self.rows, self._link_rows, self.expanded, layout.writers
+                codec.COMPILED,
+                codec.unpack,
+                self.rows,
+                self._link_rows,
+                self.expanded,
+                layout.writers,
+                SETTLED_BYTES_MAX,
             )
 
     def load(self, keys: Iterable[str]) -> None:

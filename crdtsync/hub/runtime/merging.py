@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import logging
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -13,7 +13,7 @@ import msgspec
 
 from crdtsync.hub import state
 from crdtsync.hub.commit.batches import REFUSED
-from crdtsync.hub.commit.followers import Follower
+from crdtsync.hub.commit.followers import MapFollower
 from crdtsync.hub.logs import queues
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
@@ -58,12 +58,12 @@ def workers(pipeline: Pipeline) -> list[Worker]:
 def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> None:
     store, (name, _) = pipeline.state, consumer_names(entity)
     with store.node.consumer(name, f"{entity}:", bucket=store.name, records=True, batch_size=BATCH_SIZE) as consumer:
-        pipeline.committer.followers[name] = Follower(consumer, entity)
+        pipeline.committer.map_followers[entity] = MapFollower(consumer, entity)
         try:
             while not worker.stopping:
                 _merge_next_writes(pipeline, entity, consumer, worker)
         finally:
-            del pipeline.committer.followers[name]
+            del pipeline.committer.map_followers[entity]
 
 
 def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> None:
@@ -71,7 +71,8 @@ def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, work
     if batch is None:
         pipeline.unfollowed.discard(entity)
         return
-    written = service_writes(pipeline.state, entity, batch)
+    with pipeline.lock if len(batch) else nullcontext():  # a merge writes a ledger's count before the record's row
+        written = service_writes(pipeline.state, entity, batch)
     if batch.snapshot_end:  # a snapshot reports no deletions
         written |= dict.fromkeys(_deleted_maps(pipeline.state, entity), 0)
     _merge(pipeline, entity, written, all_fields=False)
