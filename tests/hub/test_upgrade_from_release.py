@@ -1,0 +1,418 @@
+"""Hub processes of version 0.2.0 are replaced by this version.  The release comes from the git history."""
+
+import base64
+import io
+import json
+import os
+import random
+import subprocess
+import sys
+import tarfile
+import threading
+import time
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+import crdtsync
+from crdtsync.errors import CrdtsyncError
+from crdtsync.hub import state
+from crdtsync.hub.operations.status import status
+from crdtsync.hub.records.stored import is_settled
+from crdtsync.hub.runtime.upgrade import Progress
+from crdtsync.testing.shopify import ShopifyStandIn
+from crdtsync.testing.woocommerce import WooCommerceStandIn
+from tests.hub import test_kills as kills
+from tests.hub.servers import free_port
+from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.system.integration.waiting import until
+
+pytestmark = pytest.mark.long
+
+RELEASE = "25300da8"
+NEW = Path(crdtsync.__file__).parent.parent
+NAMES = ("a", "b", "c")
+PATIENCE = 120
+# Beside the shop: a mirror with personal data, and a two-way pair of databases.
+MORE = """
+[entities.person.fields]
+email = { pii = true }
+age = { type = "integer" }
+
+[entities.note.fields]
+text = "manual"
+stars = "lww"
+
+[[flows]]
+system = "erp"
+entity = "person"
+direction = "in"
+resource = "people"
+
+[[flows]]
+name = "people-out"
+system = "copy"
+entity = "person"
+direction = "out"
+resource = "people"
+pii = true
+
+[[flows]]
+system = "erp"
+entity = "note"
+direction = "both"
+resource = "notes"
+
+[[flows]]
+name = "notes-copy"
+system = "copy"
+entity = "note"
+direction = "both"
+resource = "notes"
+"""
+PII_KEY = f'hub.pii_key = "{base64.b64encode(bytes(32)).decode()}"\n'
+TABLES = {
+    "people": "CREATE TABLE people (id text PRIMARY KEY, email text, age text)",
+    "notes": "CREATE TABLE notes (id text PRIMARY KEY, text text, stars integer)",
+}
+
+
+@pytest.fixture(scope="module")
+def old(tmp_path_factory):
+    """The folder of the release.  It runs on the pure kernels."""
+    archive = subprocess.run(
+        ["git", "archive", RELEASE, "crdtsync"], cwd=Path(__file__).parents[2], capture_output=True
+    )
+    if archive.returncode:
+        pytest.skip(f"this clone lacks the commit {RELEASE}")
+    folder = tmp_path_factory.mktemp("release")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(folder, filter="data")
+    return folder
+
+
+def invocation(version, *arguments):
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("CRDTSYNC_")}
+    if version != NEW:  # or an editable install would lend it this version's compiled kernels
+        environment["CRDTSYNC_KERNELS"] = "pure"
+    command = [sys.executable, "-m", "crdtsync", *map(str, arguments)]
+    return {"args": command, "cwd": version, "env": environment | {"PYTHONPATH": str(version)}, "text": True}
+
+
+class Member:
+    """A node with a hub, in a process of either version."""
+
+    def __init__(self, folder, name, file, join=None):
+        self.folder, self.name, self.file, self.join = folder, name, file, join
+        self.listen, self.serve = (f"127.0.0.1:{free_port()}" for _ in range(2))
+        self.log, self.process = folder / f"{name}.log", None
+
+    def launch(self, version):
+        arguments = ["start", self.folder / self.name, "--hub", self.file, "--name", self.name]
+        arguments += ["--listen", self.listen, "--serve", self.serve, "--admin", "127.0.0.1:0"]
+        arguments += ["--join", self.join.listen] if self.join else []
+        with self.log.open("a") as log:
+            self.process = subprocess.Popen(**invocation(version, *arguments), stdin=subprocess.DEVNULL, stderr=log)
+
+    def start(self, version):
+        launched = time.time()
+        self.launch(version)
+
+        def has_begun():
+            assert self.process.poll() is None, self.log.read_text()
+            with suppress(CrdtsyncError), self.state() as store:
+                return store.rows.get(state.HEARTBEATS + self.name, {"started": 0})["started"] > launched
+
+        until(has_begun, PATIENCE)
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait() == 0
+
+    def kill(self):
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+    @contextmanager
+    def state(self):
+        with crdtsync.connect(self.serve, timeout=5) as client:
+            yield state.State(client)
+
+    def row(self, key, default=None):
+        with self.state() as store:
+            return store.rows.get(key, default)
+
+    def status(self):
+        with self.state() as store:
+            return status(store)
+
+    def command(self, version, *arguments):
+        return subprocess.run(**invocation(version, "hub", *arguments, "-n", self.serve), capture_output=True)
+
+    def run(self, version, *arguments):
+        done = self.command(version, *arguments)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def is_converted(self, entity):
+        return Progress(*self.row(state.CONVERTED + entity, ())).done
+
+    def settled(self, entity):
+        with self.state() as store:
+            return sum(is_settled(row.value) for row in store.bucket.items(state.merged_prefix(entity)))
+
+
+@contextmanager
+def shop_and_databases(folder, erp, stand_in=WooCommerceStandIn):
+    """(traffic, copy, a function that writes a hub file)."""
+    copy = kills.sqlite(folder / "copy.db")
+    copy.run("CREATE TABLE writes (target text)")
+    for statement in TABLES.values():
+        erp.run(statement)
+        copy.run(statement)
+    for table in ("products", *TABLES):
+        for verb in ("INSERT", "UPDATE", "DELETE"):
+            count = f"INSERT INTO writes VALUES ('{table}')"
+            copy.run(f"CREATE TRIGGER count_{table}_{verb} AFTER {verb} ON {table} BEGIN {count}; END")
+    port = free_port()
+    with stand_in() as shop:
+
+        def write_file(name, nodes):
+            tables = {"erp": erp.settings, "shop": shop.settings | {"poll_interval": "1s"}, "copy": copy.settings}
+            tables = {each: kills.inline(settings | nodes.get(each, {})) for each, settings in tables.items()}
+            own_port = port if name == NAMES[0] else free_port()
+            text = kills.HUB_FILE.format(
+                port=own_port, till_secret=kills.TILL_SECRET, copy_options=copy.flow_options, **tables
+            )
+            (folder / f"{name}.toml").write_text(PII_KEY + 'hub.failover_after = "3s"\n' + text + MORE)
+            return folder / f"{name}.toml"
+
+        shop.webhook_url = f"http://127.0.0.1:{port}/hooks/shop"
+        yield kills.Traffic(erp, shop, f"http://127.0.0.1:{port}/hooks/till", 0), copy, write_file
+
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def erp(request, tmp_path):
+    if request.param == "sqlite":
+        return kills.sqlite(tmp_path / "erp.db")
+    dsn = request.getfixturevalue("postgres_dsn")
+    database = kills.Database({"type": "postgres", "dsn": dsn}, partial(execute, dsn))
+    database.run("ALTER TABLE receipts REPLICA IDENTITY FULL")
+    return database
+
+
+def fill(database, table, count, *values):
+    rows = ", ".join(repr((f"K{number}", *values)) for number in range(count))
+    database.run(f"INSERT INTO {table} VALUES {rows}")
+
+
+def agree(erp, copy, table):
+    query = f"SELECT * FROM {table} WHERE id LIKE 'K%'"
+    return sorted(erp.run(query)) == sorted(copy.run(query))
+
+
+def products_agree(traffic, copy):
+    until(traffic.send_from_till, PATIENCE)
+    kills.assert_converges({"erp": traffic.erp, "shop": traffic.shop, "copy": copy}, traffic.expected)
+
+
+def work_done(member, traffic, copy):
+    """All that would show a repeated read or write."""
+    with member.state() as store:
+        backfills = dict(store.rows.items(state.BACKFILLS))
+    events = [json.loads(line) for line in member.run(NEW, "events", "--limit", 0, "-o", "ndjson").splitlines()]
+    return {
+        "backfills": backfills,
+        "erp events": sum(event["system"] == "erp" for event in events),  # the hub's writes come back as events too
+        "copy events": sum(event["system"] == "copy" for event in events),
+        "copy writes": dict(copy.run("SELECT target, count(*) FROM writes GROUP BY 1")),
+        "shop writes": traffic.shop.writes,
+    }
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("erp", "stand_in"), [("sqlite", ShopifyStandIn), ("postgres", WooCommerceStandIn)], indirect=["erp"]
+)
+def test_a_killed_hub_goes_on_and_is_killed_during_the_conversion(old, erp, stand_in, tmp_path):
+    people, notes, backlog = 3000, 1000, 7
+    with shop_and_databases(tmp_path, erp, stand_in) as (traffic, copy, write_file), ExitStack() as stack:
+        member = Member(tmp_path, "a", write_file("a", {}))
+        stack.callback(member.kill)
+        fill(erp, "people", people, "ada@example.org", "36")
+        fill(erp, "notes", notes, "first", 1)
+        member.start(old)
+        products_agree(traffic, copy)
+        traffic.run(2)
+        erp.run("INSERT INTO people VALUES ('bad', 'bob@example.org', 'old')")
+        erp.run("DELETE FROM people WHERE id = 'K1000'")
+        until(lambda: agree(erp, copy, "people") and agree(erp, copy, "notes"), PATIENCE)
+        member.run(old, "pause", "notes-copy")
+        member.run(old, "pause", "people-out")
+        time.sleep(1)
+        erp.run("UPDATE notes SET text = 'of the erp' WHERE id = 'K0'")
+        copy.run("UPDATE notes SET text = 'of the copy' WHERE id = 'K0'")
+        erp.run("DELETE FROM notes WHERE id = 'K1'")
+        erp.run("UPDATE people SET age = '37' WHERE id IN ('K1', 'K2', 'K3', 'K4', 'K5', 'K6')")
+        erp.run("DELETE FROM people WHERE id = 'K7'")
+        time.sleep(1)
+        member.run(old, "resume", "notes-copy")
+        until(lambda: member.status()["open_conflicts"] == 1, PATIENCE)
+        products_agree(traffic, copy)
+        time.sleep(3)  # for the positions to reach the disk
+        before = work_done(member, traffic, copy)
+        member.kill()
+        assert before["shop writes"] and before["erp events"] and before["copy events"]
+
+        member.start(NEW)
+        member.kill()
+        member.start(NEW)
+        assert [each["lag"] for each in member.status()["flows"] if each["name"] == "people-out"] == [backlog]
+        member.run(NEW, "resume", "people-out")
+        until(lambda: member.row(state.CURSORS + "people-out"), PATIENCE)
+        for _ in range(20):
+            if member.is_converted("person"):
+                break
+            member.kill()
+            member.start(NEW)
+            time.sleep(random.uniform(0, 0.2))
+        until(lambda: member.is_converted("person") and member.is_converted("note"), PATIENCE)
+        products_agree(traffic, copy)
+        before["copy writes"]["people"] += backlog
+        assert work_done(member, traffic, copy) == before
+        assert (member.settled("person"), member.settled("note")) == (people - 2, notes - 2)
+        found = member.status()
+        assert (found["healthy"], found["open_conflicts"], found["dead_letters"]) == (True, 1, 1)
+
+        (conflict,) = json.loads(member.run(NEW, "conflicts", "list", "-o", "json"))
+        member.run(NEW, "conflicts", "resolve", conflict["id"], "--value", "agreed", "--reason", "A test.")
+        erp.run("UPDATE people SET email = 'eve@example.org' WHERE id = 'K9'")
+        copy.run("UPDATE notes SET stars = 5 WHERE id = 'K9'")
+        traffic.run(2)
+        products_agree(traffic, copy)
+        until(lambda: agree(erp, copy, "people") and agree(erp, copy, "notes"), PATIENCE)
+        assert erp.run("SELECT text, stars FROM notes WHERE id IN ('K0', 'K9') ORDER BY id") == [
+            ("agreed", 1),
+            ("first", 5),
+        ]
+    assert "Traceback" not in member.log.read_text()
+
+
+def test_a_backfill_goes_on_from_its_checkpoint(old, erp, tmp_path):
+    people = 20_000
+    with shop_and_databases(tmp_path, erp) as (_, copy, write_file), ExitStack() as stack:
+        member = Member(tmp_path, "a", write_file("a", {}))
+        stack.callback(member.kill)
+        fill(erp, "people", people, "ada@example.org", "36")
+        member.start(old)
+        until(lambda: member.row(state.BACKFILLS + "erp.person.people", {"done": 0})["done"] >= people / 4, PATIENCE)
+        begun = member.row(state.BACKFILLS + "erp.person.people")
+        member.kill()
+        assert begun["state"] == "running"
+        member.start(NEW)
+        until(lambda: member.is_converted("person") and agree(erp, copy, "people"), PATIENCE)
+        ended = member.row(state.BACKFILLS + "erp.person.people")
+        assert (ended["id"], ended["state"]) == (begun["id"], "done")
+        assert people <= ended["done"] < people + begun["done"]  # the page in hand is read again
+        assert copy.run("SELECT count(*) FROM writes WHERE target = 'people'")[0][0] <= people + 500  # and one batch
+
+
+class Load(threading.Thread):
+    """Changes all systems until it is stopped.  Each field of a note has one editor."""
+
+    def __init__(self, traffic, copy):
+        super().__init__()
+        self.traffic, self.copy, self.stopping, self.stars = traffic, copy, threading.Event(), {}
+
+    def run(self):
+        erp = self.traffic.erp
+        while not self.stopping.wait(0.2):
+            number, key = next(self.traffic.numbers), f"K{random.randrange(20)}"
+            self.traffic.run(0.02)
+            erp.run(f"UPDATE people SET age = '{number}' WHERE id = '{key}'")
+            erp.run(f"INSERT INTO people VALUES ('KN{number}', 'eve@example.org', '1')")
+            erp.run(f"UPDATE notes SET text = 'text {number}' WHERE id = '{key}'")
+            self.copy.run(f"UPDATE notes SET stars = {number} WHERE id = '{key}'")
+            self.stars[key] = number
+
+
+@contextmanager
+def under_load(traffic, copy):
+    """Afterwards all systems must agree."""
+    load = Load(traffic, copy)
+    load.start()
+    try:
+        yield
+        time.sleep(4)
+    finally:
+        load.stopping.set()
+        load.join()
+    products_agree(traffic, copy)
+    until(lambda: agree(traffic.erp, copy, "people") and agree(traffic.erp, copy, "notes"), PATIENCE)
+    assert load.stars.items() <= dict(traffic.erp.run("SELECT id, stars FROM notes")).items()
+
+
+def look_at_everything(member, version):
+    member.run(version, "report")
+    for entity, key in (("product", "S0"), ("person", "K1"), ("note", "K1")):
+        assert key in member.run(version, "why", f"{entity}:{key}")
+    for view in ("source_events", "sync_state", "conflict_log", "dead_letters", "sync_metrics"):
+        member.run(version, "view", view, "-o", "json")
+    assert "people-out" in member.command(version, "status").stdout
+
+
+@pytest.mark.timeout(1200)
+def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
+    """The node that merges is the first that runs a system: a, or b while a is down."""
+    erp = kills.sqlite(tmp_path / "erp.db")
+    order = {"erp": ["a", "b", "c"], "shop": ["b", "c", "a"], "copy": ["c", "a", "b"]}
+    nodes = {system: {"nodes": names} for system, names in order.items()}
+    with shop_and_databases(tmp_path, erp) as (traffic, copy, write_file), ExitStack() as stack:
+        a = Member(tmp_path, "a", write_file("a", nodes))
+        b, c = (Member(tmp_path, name, write_file(name, nodes), a) for name in "bc")
+        fill(erp, "people", 50, "ada@example.org", "36")
+        fill(erp, "notes", 50, "first", 1)
+        for member in (a, b, c):
+            stack.callback(member.kill)
+            member.start(old)
+        products_agree(traffic, copy)
+        until(lambda: agree(erp, copy, "notes"), PATIENCE)
+
+        def replace(member, version):
+            with under_load(traffic, copy):
+                member.stop()
+                time.sleep(4)  # the others take over its roles
+                member.start(version)
+
+        replace(b, NEW)  # an old node merges what a new one reads from the shop
+        replace(a, NEW)  # a new node merges, and an old one delivers
+        assert a.status()["warnings"] == [
+            "The hub keeps its old format until these nodes run it with this version of crdtsync: c."
+        ]
+        look_at_everything(a, old)
+        look_at_everything(c, NEW)
+        replace(b, old)  # a rollback
+        replace(a, old)
+        replace(c, NEW)
+        replace(a, NEW)
+        assert (a.row(state.FORMAT_KEY), a.settled("person")) == (1, 0)
+        replace(b, NEW)
+        until(lambda: c.is_converted("person"), PATIENCE)
+        assert (c.row(state.FORMAT_KEY), c.status()["warnings"]) == (2, [])
+        assert c.settled("person") >= 50
+        look_at_everything(c, NEW)
+
+        refusal = "The hub's state has format 2; this version reads 1. Upgrade crdtsync."
+        assert refusal in c.command(old, "status").stderr
+        with under_load(traffic, copy):
+            c.stop()
+            c.launch(old)
+            assert c.process.wait(PATIENCE) != 0
+            assert refusal in c.log.read_text()
+            c.start(NEW)
+    for member in (a, b, c):
+        text = member.log.read_text()
+        assert not [line for line in text.splitlines() if "Error" in line and refusal not in line]
