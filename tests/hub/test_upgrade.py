@@ -15,7 +15,7 @@ from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
-from crdtsync.hub.records.settled import Copy, Settled
+from crdtsync.hub.records.settled import Creation, Settled
 from crdtsync.hub.records.stored import is_settled, read_version
 from crdtsync.hub.runtime import upgrade
 from tests.hub.helpers import flow, ready, settle, system, until
@@ -108,7 +108,7 @@ def test_format_2_has_writes_in_flight_a_change_log_and_a_cursor(restore, hub, s
     store = restore(2)
     notes = record_rows(store, "note")
     assert Settled.unpack(notes["N2"]).links[1].pending["text"].value == "second"
-    assert Settled.unpack(notes["N6"]).links[1].copy is Copy.ANSWERED
+    assert Settled.unpack(notes["N6"]).links[1].creation is Creation.ANSWERED
     assert cursors.lag(store, cursors.load_all(store)["cache.person"]).changes == 3
     changes = list(hub(FILE, node=store.node).pipeline.change_log.changes("note"))
     assert [(each.key, each.kind, each.system, each.old, each.new) for each in changes if each.key == "N0"] == [
