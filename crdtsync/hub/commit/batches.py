@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from datetime import date, datetime
-from decimal import Decimal
 from itertools import chain
-from types import NoneType
 from typing import TYPE_CHECKING, Any
-from uuid import UUID
 
 from crdtsync import errors
 from crdtsync.hub.commit.followers import FlowFollower, MapFollower
@@ -22,7 +18,6 @@ if TYPE_CHECKING:
 
 BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
 POSTS_PER_BATCH = 200
-BULK_TYPES = {NoneType, bool, int, float, str, bytes, Decimal, date, datetime, UUID}  # that `update_many` is quick for
 # What `commit` raises if the store cannot hold one of the records.
 REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
 
@@ -94,8 +89,7 @@ class Committer:
 
     def _update_maps(self, entity: str, updates: dict[str, dict[str, Any]]) -> None:
         bucket = self._store.bucket
-        kinds = set(map(type, chain.from_iterable(map(dict.values, updates.values()))))
-        if len(updates) > 1 and kinds <= BULK_TYPES:
+        if len(updates) > 1 and dict not in map(type, chain.from_iterable(map(dict.values, updates.values()))):
             bucket.update_many({f"{entity}:{key}": values for key, values in updates.items()})
             return
         for key, values in updates.items():
