@@ -14,9 +14,9 @@ from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject, PyObject_GenericSetAttr, PyObject_TypeCheck, PyTypeObject
 from cpython.ref cimport Py_INCREF
 from cpython.unicode cimport PyUnicode_DecodeASCII, PyUnicode_DecodeUTF8
-from libc.math cimport INFINITY, isfinite
+from libc.math cimport INFINITY
 from libc.stdint cimport int64_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memmove
 
 from buffer cimport Buffer, close_buffer, open_buffer, put_byte, put_bytes, reserve, taken
 
@@ -48,10 +48,10 @@ cdef object astuple = _msgspec.structs.astuple
 include "hub_codec.pxi"
 include "hub_objects.pxi"
 include "hub_postgres.pxi"
-include "hub_events.pxi"
-include "hub_mapping.pxi"
 include "hub_spans.pxi"
 include "hub_settled_row.pxi"
 include "hub_settled_edits.pxi"
+include "hub_mapping.pxi"
+include "hub_express.pxi"
 include "hub_items.pxi"
 include "hub_settled_writes.pxi"

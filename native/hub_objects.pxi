@@ -49,6 +49,13 @@ cdef class Maker:
             (<PyObject**>(<char*><PyObject*>made + self.offsets[index]))[0] = <PyObject*>value
         return made
 
+    cdef inline object get(self, instance, Py_ssize_t index):
+        """A field of an instance of exactly this class."""
+        cdef PyObject* value = (<PyObject**>(<char*><PyObject*>instance + self.offsets[index]))[0]
+        if value == NULL:
+            raise AttributeError(f"Field {index} of {self.kind.__name__} was deleted")
+        return <object>value
+
 
 cdef object MISSING = _dataclasses.MISSING
 cdef dict MAKERS = {}

@@ -5,6 +5,21 @@
 # a conflict. For anything else it returns None and has changed nothing.
 
 
+cdef str APPLIED = "applied", UNCHANGED = "unchanged"
+
+
+@cython.final
+cdef class Snapshot:
+    """What the routines need of a reading."""
+
+    cdef object key, time, version, received, ref, correlation, transaction, trace
+    cdef bint baseline, own
+    cdef dict values  # typed, and with personal data sealed
+    cdef bytes packed  # the same
+    cdef object key_column  # which `values` has too, if they are the event's own data; otherwise None
+    cdef dict clear  # the fields in clear text; None if `values` are
+
+
 @cython.final
 cdef class SettledReader:
     """Reads one flow's records of one page. `flow` is an `edits.settled.SettledEdits`."""
@@ -37,46 +52,56 @@ cdef class SettledReader:
         sealed = values if self.seal is None else self.seal(key, values)
         if type(sealed) is not dict:
             return None
-        if self.records.is_absent(key):
-            outcome = self.create(key, sealed, reading) if self.validates(values) else None
-        else:
-            outcome = self.update(key, sealed, reading) if self.records.load(key) else None
+        cdef Snapshot snapshot = Snapshot()
+        snapshot.key, snapshot.values, snapshot.packed, snapshot.clear = key, sealed, self.row.codec.pack(sealed), values
+        snapshot.time, snapshot.version, snapshot.correlation = arrival.time, arrival.version, arrival.correlation
+        snapshot.received, snapshot.baseline = arrival.origin.received, arrival.origin.baseline
+        snapshot.own, snapshot.ref, snapshot.transaction = event.own, event.ref, event.transaction
+        snapshot.trace = arrival.trace
+        outcome = self.take_snapshot(snapshot)
         return None if outcome is None else self.finding_type(arrival, reading.flow, outcome, [self.prefix + key])
 
-    cdef bint validates(self, values) except -1:
-        return self.is_valid is None or self.is_valid(values)
+    cdef str take_snapshot(self, Snapshot snapshot):
+        """Return the outcome, or None."""
+        if self.records.is_absent(snapshot.key):
+            return self.create(snapshot)
+        return self.update(snapshot) if self.records.load(snapshot.key) else None
 
-    cdef object create(self, key, dict values, reading):
+    cdef bint validates(self, Snapshot snapshot) except -1:
+        return self.is_valid is None or self.is_valid(snapshot.clear or fields_of(snapshot))
+
+    cdef str create(self, Snapshot snapshot):
         cdef Row row = self.row
         cdef Link* link
-        arrival = reading.arrival
-        if self.maps is not None and self.maps.get(key) != {}:
+        if (self.maps is not None and self.maps.get(snapshot.key) != {}) or not self.validates(snapshot):
             return None
-        if (self.special and not self.special.isdisjoint(values)) or not row.begin(values):
+        cdef dict values = fields_of(snapshot)
+        if not values or (self.special and not self.special.isdisjoint(values)):
+            return None
+        if not row.begin(snapshot.packed, snapshot.key_column):
             return None
         link = &row.links[row.add_link(span_of(self.link_name))]
         link.has_created, link.created = True, INITIAL
-        if not (arrival.origin.baseline or as_time(arrival.time, &link.created)) or not self.note(link, arrival):
+        if not (snapshot.baseline or as_time(snapshot.time, &link.created)) or not self.note(link, snapshot):
             return None
-        return "applied" if self.publish(key, "create", {}, values, arrival) else None
+        return APPLIED if self.publish(snapshot, values, True) else None
 
-    cdef object update(self, key, dict values, reading):
+    cdef str update(self, Snapshot snapshot):
         cdef Row row = self.row
         cdef int link = row.find_link(self.link_name)
-        arrival = reading.arrival
-        if link < 0 or not row.give(values) or not self.is_complete(link):
+        if link < 0 or not row.give(snapshot.values, snapshot.packed, snapshot.key_column) or not self.is_complete(link):
             return None
         version = row.decoded(row.links[link].version)
-        if not arrival.version >= version:
+        if not snapshot.version >= version:
             return None
-        is_newer = arrival.version != version
-        if arrival.event.own and self.has_written(link):
-            if not (is_newer and self.take_echo(link) and self.note(&row.links[link], arrival)):
+        is_newer = snapshot.version != version
+        if snapshot.own and self.has_written(link):
+            if not (is_newer and self.take_echo(link) and self.note(&row.links[link], snapshot)):
                 return None
-            return "unchanged" if self.records.store(key, None, None) else None
-        if self.is_valid is not None and (len(values) != row.field_count or not self.is_valid(reading.values)):
+            return UNCHANGED if self.records.store(snapshot.key, None, None) else None
+        if self.is_valid is not None and (self.has_part(link, LACKS) or not self.validates(snapshot)):
             return None
-        return self.take_edits(key, link, arrival, is_newer)
+        return self.take_edits(snapshot, link, is_newer)
 
     cdef bint is_complete(self, int link) noexcept:
         """Whether the snapshot has exactly the fields that the system has reported before."""
@@ -101,13 +126,12 @@ cdef class SettledReader:
     cdef bint is_changed(self, Field* field, int link) except -1:
         return field.given_name != NULL and not self.row.same(field.given, self.row.known(field, link))
 
-    cdef bint note(self, Link* link, arrival) except -1:
+    cdef bint note(self, Link* link, Snapshot snapshot) except -1:
         """Note in the link that the snapshot has arrived."""
-        link.version = self.row.packed(arrival.version)
-        ref = arrival.event.ref
-        if ref is not None:
-            link.ref = self.row.packed(ref)
-        return as_time(arrival.origin.received, &link.synced)
+        link.version = self.row.packed(snapshot.version)
+        if snapshot.ref is not None:
+            link.ref = self.row.packed(snapshot.ref)
+        return as_time(snapshot.received, &link.synced)
 
     # -- echoes
 
@@ -143,28 +167,28 @@ cdef class SettledReader:
 
     # -- edits
 
-    cdef object take_edits(self, key, int link, arrival, bint is_newer):
+    cdef str take_edits(self, Snapshot snapshot, int link, bint is_newer):
         cdef Row row = self.row
         cdef Py_ssize_t index
         cdef Field* field
         cdef Time time
         cdef bint edited = False
-        cdef dict old = {}, new = {}
-        if under_way(&row.links[link]) or self.has_part(link, PENDING) or not as_time(arrival.time, &time):
+        cdef dict new = {}
+        if under_way(&row.links[link]) or self.has_part(link, PENDING) or not as_time(snapshot.time, &time):
             return None
         for index in range(row.field_count):
             field = &row.fields[index]
             if self.is_changed(field, link):
-                if not (edited or self.may_edit(key)) or not self.merge_edit(field, link, time, old, new):
+                if not (edited or self.may_edit(snapshot.key)) or not self.merge_edit(field, link, time, new):
                     return None
                 edited = True
         if not (edited or is_newer):
-            return "unchanged"
-        if not self.note(&row.links[link], arrival):
+            return UNCHANGED
+        if not self.note(&row.links[link], snapshot):
             return None
-        if not (self.publish(key, "update", old, new, arrival) if new else self.records.store(key, None, None)):
+        if not (self.publish(snapshot, new, False) if new else self.records.store(snapshot.key, None, None)):
             return None
-        return "applied" if edited else "unchanged"
+        return APPLIED if edited else UNCHANGED
 
     cdef bint may_edit(self, key) except -1:
         """Whether the record is being created nowhere, and no service has edited its map."""
@@ -189,7 +213,7 @@ cdef class SettledReader:
                 return False
         return True
 
-    cdef bint merge_edit(self, Field* field, int link, Time time, dict old, dict new) except -1:
+    cdef bint merge_edit(self, Field* field, int link, Time time, dict new) except -1:
         """Make the snapshot's value the link's edit and the record's value. Returns false if that takes a decision."""
         cdef Row row = self.row
         cdef Cell* cell = &field.cells[link]
@@ -208,8 +232,7 @@ cdef class SettledReader:
         cell.parts = (cell.parts | EDIT) & ~DIFFERS
         if row.same(before, field.given):
             return True
-        field.value = field.given
-        old[name], new[name] = row.decoded(before), <object>field.given_value
+        field.value, field.replaced, new[name] = field.given, before, <object>field.given_value
         for other in range(row.link_count):
             cell = &field.cells[other]
             is_store = equal_bytes(row.links[other].name, span_of(self.store_name))
@@ -228,23 +251,65 @@ cdef class SettledReader:
                     return False
         return True
 
-    cdef bint publish(self, key, kind, dict old, dict new, arrival) except -1:
+    cdef bint publish(self, Snapshot snapshot, dict new, bint created) except -1:
         """`merge.publishing.publish`. Returns false if the row is too large."""
         cdef Row row = self.row
-        origin, correlation, trace = arrival.origin, arrival.correlation, arrival.trace
-        time = origin.received if origin.baseline else arrival.time
         row.version = max(row.version + VERSION_STEP, self.version_min)
-        row.time, row.correlation = row.packed(time), row.packed(correlation)
-        version = <object>row.version
-        if trace:
-            row.traces = row.packed(self.flow.extend_traces(row.decoded(row.traces), version, trace))
+        row.time = row.packed(snapshot.received if snapshot.baseline else snapshot.time)
+        row.correlation = row.packed(snapshot.correlation)
+        if snapshot.trace:
+            row.traces = row.packed(self.flow.extend_traces(row.decoded(row.traces), row.version, snapshot.trace))
         else:
             row.traces = span_of(EMPTY_LIST)
-        if not self.records.store(key, new, None):
+        change = self.change_type(snapshot.key, self.packed_change(snapshot, len(new), created))
+        if not self.records.store(snapshot.key, new, None):
             return False
-        transaction = arrival.event.transaction
-        self.changes.append(self.change_type(key, version, kind, time, self.system, transaction, correlation, old, new))
+        self.changes.append(change)
         return True
+
+    cdef bytes packed_change(self, Snapshot snapshot, Py_ssize_t fields, bint created):
+        """A `change_log.Change`."""
+        cdef Row row = self.row
+        cdef Buffer out
+        open_buffer(&out)
+        try:
+            put_container(&out, ARRAY, 9)
+            put_text(&out, snapshot.key)
+            put_whole(&out, row.version)
+            put_text(&out, "create" if created else "update")
+            put_span(&out, row.time)
+            put_text(&out, self.system)
+            row.codec.put_value(&out, snapshot.transaction, 0)
+            put_span(&out, row.correlation)
+            if created:
+                put_container(&out, MAP, 0)
+                row.put_values(&out)
+            else:
+                self.put_changed_fields(&out, fields, True)
+                self.put_changed_fields(&out, fields, False)
+            return taken(&out)
+        finally:
+            close_buffer(&out)
+
+    cdef int put_changed_fields(self, Buffer* out, Py_ssize_t count, bint old) except -1:
+        cdef Py_ssize_t index
+        cdef Field* field
+        put_container(out, MAP, count)
+        for index in range(self.row.field_count):
+            field = &self.row.fields[index]
+            if field.replaced.size:
+                put_span(out, field.name)
+                put_span(out, field.replaced if old else field.value)
+        return 0
+
+
+cdef dict fields_of(Snapshot snapshot):
+    """Its values without the key."""
+    cdef dict values = snapshot.values
+    if snapshot.key_column is not None:
+        values = values.copy()
+        del values[snapshot.key_column]
+    return values
 
 
 cdef Edit next_edit(Cell* cell, Span old, Time time) noexcept:

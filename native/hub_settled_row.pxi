@@ -53,6 +53,7 @@ cdef struct Field:
     Cell cells[LINKS_MAX]
     # The field in a snapshot or a write. The dict that has it keeps the objects alive.
     Span given
+    Span replaced  # the value before the snapshot, if that has changed it; otherwise it has no size
     PyObject* given_name  # NULL if it does not have the field
     PyObject* given_value
 
@@ -176,16 +177,19 @@ cdef class Row:
         self.link_count += 1
         return self.link_count - 1
 
-    cdef bint give(self, dict values) except -1:
-        """Set `given` in the fields that a dict has. Returns false if it has any other."""
-        cdef Span rest = self.packed(values), name, value
+    cdef bint give(self, dict values, bytes packed, left_out) except -1:
+        """Set `given` in the fields that a dict has, apart from the name `left_out`. Returns false if it has others."""
+        cdef Span rest = span_of(packed), name, value
         cdef Py_ssize_t count, index = 0
         cdef Field* field
+        self.kept.append(packed)
         if not take_count(&rest, MAP, &count):
             return False
         for key, item in values.items():
             if not (take_value(&rest, &name) and take_value(&rest, &value)):
                 return False
+            if key == left_out:
+                continue
             field = self.find_field(name, index)
             if field == NULL:
                 return False
@@ -251,13 +255,20 @@ cdef class Row:
 
     # -- reading. A row that the table cannot hold is refused, and left to the Python code.
 
-    cdef bint begin(self, dict values) except -1:
-        """Start a record with these values and no link."""
-        cdef Span rest
+    cdef bint begin(self, bytes packed, left_out) except -1:
+        """Start a record with the values of a packed dict, apart from the name `left_out`, and with no link."""
+        cdef Span rest = span_of(packed)
+        cdef Field* field
         del self.kept[:]
+        self.kept.append(packed)
         self.version, self.conflicts, self.traces = 0, span_of(EMPTY_MAP), span_of(EMPTY_LIST)
-        rest = self.packed(values)
-        return self.read_values(&rest)
+        if not self.read_values(&rest):
+            return False
+        field = NULL if left_out is None else self.find_field(self.packed(left_out), 0)
+        if field != NULL:
+            self.field_count -= 1
+            memmove(field, field + 1, (self.fields + self.field_count - field) * sizeof(Field))
+        return True
 
     cdef bint read_published(self, bytes row) except -1:
         """Read only the version, the time, the correlation id and the values."""
@@ -307,7 +318,7 @@ cdef class Row:
             self.fields, self.field_room = field, count
         for index in range(count):
             field = &self.fields[index]
-            field.winner, field.given_name = ORIGINAL, NULL
+            field.winner, field.given_name, field.replaced.size = ORIGINAL, NULL, 0
             if not (take_value(rest, &field.name) and take_value(rest, &field.value)):
                 return False
         self.field_count = count

@@ -155,7 +155,7 @@ cdef class SettledWriter:
         cdef Cell* cell
         cdef Time time
         cdef bint echoed = row.decoded(row.links[link].version) != intent.since
-        if under_way(&row.links[link]) or not row.give(intent.values):
+        if under_way(&row.links[link]) or not row.give(intent.values, row.codec.pack(intent.values), None):
             return False
         for index in range(row.field_count):
             field = &row.fields[index]

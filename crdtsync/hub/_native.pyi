@@ -4,8 +4,7 @@ from typing import Any, Self, TypeVar, final
 from uuid import UUID
 
 from crdtsync.hub.connector import Event, Result, Write
-from crdtsync.hub.logs.change_log import Change, ChangedRecord
-from crdtsync.hub.logs.event_log import Entry
+from crdtsync.hub.logs.change_log import Change, ChangedRecord, PackedChange
 from crdtsync.hub.pages import Arrival, Finding, Item, Origin, Reading
 from crdtsync.hub.spec import Flow
 
@@ -52,7 +51,7 @@ class SettledReader:
         records: SettledRows,
         flow: object,
         maps: dict[str, dict[str, Any]] | None,
-        changes: list[Change],
+        changes: list[Change | PackedChange],
         is_valid: Callable[[dict[str, Any]], bool] | None,
         version_min: int,
     ) -> Self: ...
@@ -72,6 +71,7 @@ class Maker:
 class ColumnReader:
     def __new__(
         cls,
+        codec: Codec,
         flow: Flow,
         key_column: str,
         columns: dict[str, str] | None,
@@ -96,12 +96,34 @@ class ItemBuilder:
     ) -> Self: ...
     def whole_record(self, key: str, packed: bytes | None, id_prefix: str) -> Item | None: ...
 
-def plain_arrival(
-    event: Event, origin: Origin, latest: float, prefix: str, number: int, arrival_type: type[Arrival]
-) -> Arrival | None: ...
-def plain_entry(
-    finding: Finding, codec: Codec, checksum: Callable[[bytes], str], entry_type: type[Entry]
-) -> Entry | None: ...
+@final
+class Snapshot: ...
+
+@final
+class Lane:
+    reader: SettledReader | None
+    @property
+    def keys(self) -> list[str]: ...
+    @property
+    def edited_keys(self) -> list[str]: ...
+    @property
+    def delays(self) -> list[float]: ...
+    @property
+    def applied(self) -> int: ...
+    @property
+    def unchanged(self) -> int: ...
+    def __new__(cls, columns: ColumnReader) -> Self: ...
+
+@final
+class Express:
+    @property
+    def entries(self) -> list[bytes]: ...
+    def __new__(
+        cls, codec: Codec, event_type: type[Event], lanes: dict[str, Lane], checksum: Callable[[bytes], str]
+    ) -> Self: ...
+    def find_keys(self, events: list[Event], latest: float) -> None: ...
+    def take(self, events: list[Event], origin: Origin, prefix: str) -> int: ...
+
 def unchanged_since(
     changes: list[ChangedRecord], rows: list[bytes | None], read_version: Callable[[bytes | None], int]
 ) -> list[str]: ...

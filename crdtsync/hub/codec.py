@@ -7,7 +7,7 @@ hub's extension is built, and are otherwise the `reference_` functions.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, TypeVar
@@ -79,6 +79,12 @@ def unpack(packed: bytes) -> Any:
         return _decode(packed)
     except RecursionError:  # msgspec is quicker, but it cannot follow the deepest nesting that `pack` allows
         return msgpack.unpackb(packed, ext_hook=ext_hook, strict_map_key=False)
+
+
+def pack_list(packed_items: Sequence[bytes]) -> bytes:
+    """A list of items that are packed already."""
+    head: bytes = msgpack.Packer().pack_array_header(len(packed_items))
+    return b"".join([head, *packed_items])
 
 
 def decoder(kind: type[T]) -> Callable[[bytes], T]:

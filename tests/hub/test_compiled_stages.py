@@ -8,6 +8,7 @@ from decimal import Decimal
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 import crdtsync
 from crdtsync.hub import compiled, parse
@@ -15,12 +16,11 @@ from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.inbound.reporting import Reporter
 from crdtsync.hub.mapping.fields import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.pages import Finding, Origin
+from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
 from tests.hub.helpers import flow, system
 
@@ -86,18 +86,37 @@ def test_reading_and_mapping(name, events):
     assert readings() == expected
 
 
-def test_entries_of_the_event_log():
-    with crdtsync.open(None) as node:
-        reporter = Reporter(Pipeline(node, hub_file("all columns")), "a")
+USUAL = st.builds(
+    Event,
+    resource=st.just(""),
+    data=st.fixed_dictionaries(
+        {"x": st.sampled_from([1, 1.0, "é", None]), "id": st.sampled_from([1, "K"]), "y": STORABLE}
+    ),
+    time=st.just(1000.5),
+    version=st.integers(1, 9),
+    own=st.booleans(),
+    type=st.just("update"),
+    transaction=st.just("7"),
+)
 
-        @given(events=st.lists(EVENTS, max_size=6))
-        def check(events):
-            findings = [Finding(each, None, "applied", ["item:K"]) for each in arrivals_of(events, ORIGIN, "page", [])]
-            with without_compiled_stages():
-                expected = reporter._entries(findings)
-            assert reporter._entries(findings) == expected
 
-        check()
+@pytest.mark.parametrize("name", FLOWS)
+@settings(max_examples=50)
+@given(first=st.lists(USUAL, min_size=1, max_size=8), odd=EVENTS, last=st.lists(USUAL, max_size=2))
+def test_the_express_shortcut(name, first, odd, last):
+    def effects(express):
+        with crdtsync.open(None) as node, pytest.MonkeyPatch.context() as patch:
+            patch.setattr("crdtsync.hub.state.unique_id", lambda: "0" * 25)
+            pipeline = Pipeline(node, hub_file(name))
+            intake = Intake(pipeline, "a")
+            assert intake._express
+            intake._express = express and intake._express
+            intake.apply([*sorted(first, key=lambda event: event.version), odd, *last], ORIGIN)
+            changes = [replace(change, version=0, time=0) for change in pipeline.change_log.changes("item")]
+            entries = [entry for *_, page in pipeline.event_log.pages() for entry in page]
+            return repr((list(node.items("item:")), changes, entries)), pipeline.stats.totals().outcomes
+
+    assert effects(express=True) == effects(express=None)
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ import crdtsync
 from crdtsync.hub import parse, state
 from crdtsync.hub.commit.followers import MapFollower
 from crdtsync.hub.connector import Event, Result
-from crdtsync.hub.edits import settled as edits
+from crdtsync.hub.inbound.express import Express
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.merge import publishing
 from crdtsync.hub.outbound import settled as outbound
@@ -73,7 +73,8 @@ class Database:
 
     def read(self, key, own=False):
         data, time = {"id": key, **self.rows.get(key, {})}, self.clock.tick() + self.offset
-        return Event("", data, key not in self.rows, time=time, version=self.version, own=own, correlation=f"c{time}")
+        kind = "update" if self.version % 3 else ""  # only an event with a type takes the express shortcut
+        return Event("", data, key not in self.rows, time=time, version=self.version, own=own, type=kind)
 
 
 def comparable(link):
@@ -208,24 +209,19 @@ def play(monkeypatch):
 def shortcuts(monkeypatch):
     """Counts the events and the results that the compiled routines have taken."""
     counts = Counter()
-    shortcut, confirm = edits.SettledEdits.shortcut, outbound.SettledWrites.confirm
+    take, confirm = Express.take, outbound.SettledWrites.confirm
 
-    def counted_shortcut(self, work):
-        take = shortcut(self, work)
-
-        def counted(reading):
-            finding = take(reading)
-            counts["take", finding and finding.outcome] += 1
-            return finding
-
-        return take and counted
+    def counted_take(*arguments):
+        taken = take(*arguments)
+        counts.update({("take", outcome): n for each in taken.counts for outcome, n in each.outcomes.items()})
+        return taken
 
     def counted_confirm(*arguments):
         taken = confirm(*arguments)
         counts["confirm", True] += sum(taken)
         return taken
 
-    monkeypatch.setattr(edits.SettledEdits, "shortcut", counted_shortcut)
+    monkeypatch.setattr(Express, "take", counted_take)
     monkeypatch.setattr(outbound.SettledWrites, "confirm", counted_confirm)
     return counts
 

@@ -60,13 +60,15 @@ class Committer:
         followers: list[MapFollower | FlowFollower] = [*self.map_followers.values(), *flows]
         for flow in flows:
             flow.hand_over(work)
+        concerned: set[FlowFollower] = set()
         try:
             for batch in _batches(parts_of(work, owns_records=owns_records)):
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)]
                 self._write([*batch, self._logged_changes(work, batch)], ignored_by)
+                concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
         finally:
             for flow in flows:
-                if flow.entity in work.entities:
+                if flow.handed or flow in concerned:
                     flow.committed.set()
 
     def _logged_changes(self, work: Work, parts: list[Part]) -> Part:

@@ -37,7 +37,7 @@ class FlowFollower:
     def __init__(self, consumer: Consumer, entity: str, link: str, handed_max: int) -> None:
         self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
         self.handed: deque[str] = deque()  # deliver these before committing the consumer
-        self.committed = threading.Event()  # set after each unit of work on the entity
+        self.committed = threading.Event()  # set after each unit of work that may give it something to do
         self._has_all = True  # it was handed all that is due in the current unit of work
 
     def hand_over(self, work: Work) -> None:

@@ -6,28 +6,28 @@ results as `records.py` and the merge stage, which take whatever it leaves.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import compiled
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.edit import IGNORED
-from crdtsync.hub.logs.change_log import Change
+from crdtsync.hub.logs.change_log import PackedChange
 from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.merge.policies import is_plain
-from crdtsync.hub.pages import Finding, Invalid, Reading
+from crdtsync.hub.pages import Finding, Invalid
 from crdtsync.hub.records.merged import next_version
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.tracing import context
 
-Shortcut = Callable[[Reading], Finding | None]  # None: the reading is left to the flow's reader
+if TYPE_CHECKING:
+    from crdtsync.hub._native import SettledReader
 
 
 class SettledEdits:
     """What the routine needs to know of a flow."""
 
-    finding_type, change_type = Finding, Change
+    finding_type, change_type = Finding, PackedChange
 
     def __init__(self, route: Route, validator: Validator) -> None:
         flow, fields = route.flow, route.mapper.fields
@@ -41,17 +41,16 @@ class SettledEdits:
         self._route, self._validator = route, validator
         self._has_rivals = route.two_way
 
-    def shortcut(self, work: Work) -> Shortcut | None:
+    def reader(self, work: Work) -> SettledReader | None:
         """For one page, whose records and maps are loaded.  None if the flow's records are not settled."""
         records = work.entity(self.entity)
         if records.settled is None or self._route.flow.dry_run:
             return None
         self._has_rivals = self._route.two_way or len(records.layout.links) > 1
         is_valid = partial(self._is_valid, work) if self._validator.needed else None
-        reader = compiled.native.SettledReader(
+        return compiled.native.SettledReader(
             records.settled, self, records.maps, records.changes, is_valid, next_version(0)
         )
-        return reader.take
 
     def _is_valid(self, work: Work, values: dict[str, Any]) -> bool:
         """`values` are all that the record has."""

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits.movements import MovementReader
 from crdtsync.hub.edits.records import RecordReader
-from crdtsync.hub.edits.settled import Shortcut
 from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.pages import Finding, Invalid, Reading
 from crdtsync.hub.records.work import EntityWork, Work
@@ -27,11 +26,11 @@ def find_edits(readings: Sequence[Reading], readers: Mapping[str, Reader], work:
     flows = {reading.flow.name: reading.flow for reading in readings}
     for entity in {flow.entity for flow in flows.values()}:
         _load(work.entity(entity), [reading for reading in readings if reading.flow.entity == entity])
-    shortcuts = {name: _shortcut(readers[name], work) for name in flows}
+    shortcuts = {name: each.settled.reader(work) for name in flows if isinstance(each := readers[name], RecordReader)}
     findings = []
     for reading in readings:
         name = reading.flow.name
-        finding = shortcut(reading) if (shortcut := shortcuts[name]) else None
+        finding = shortcut.take(reading) if (shortcut := shortcuts.get(name)) else None
         findings.append(finding or _find(reading, readers[name], work))
     return findings
 
@@ -40,10 +39,6 @@ def _load(records: EntityWork, readings: list[Reading]) -> None:
     """Read the store once for the page.  An echo merges nothing, so it does not need its record's map."""
     records.load([reading.key for reading in readings if reading.key is not None])
     records.load_maps(each.key for each in readings if each.key is not None and not each.arrival.event.own)
-
-
-def _shortcut(reader: Reader, work: Work) -> Shortcut | None:
-    return reader.settled.shortcut(work) if isinstance(reader, RecordReader) else None
 
 
 def _find(reading: Reading, reader: Reader, work: Work) -> Finding:

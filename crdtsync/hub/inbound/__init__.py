@@ -9,6 +9,7 @@
 | `inbox`      | takes events and requests from the inbox                            |
 | `arrivals`   | dates a page's events, and recognises repeats                       |
 | `intake`     | runs a page through the stages                                      |
+| `express`    | a compiled shortcut through them, for a database's ordinary changes |
 | `quarantine` | sets aside the events that cannot be applied                        |
 | `reporting`  | the event log's entries and the statistics of a page                |
 | `remapping`  | adapts a flow's links to fields that it reads in a new way          |

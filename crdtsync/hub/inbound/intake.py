@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-from contextlib import nullcontext
-from typing import Any
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -13,11 +13,15 @@ from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
 from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
+from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
-from crdtsync.hub.pages import Origin
+from crdtsync.hub.pages import Arrival, Origin
 from crdtsync.hub.pipeline import Pipeline
+
+if TYPE_CHECKING:
+    from crdtsync.hub.tracing.inbound import PageSpans
 
 EVENTS_AT_ONCE = 1000  # under the pipeline's lock
 
@@ -37,6 +41,8 @@ class Intake:
         self._readers = {route.flow.name: reader_for(pipeline.config, route) for route in self.routes}
         self._quarantine = Quarantine(pipeline, system)
         self._reporter = Reporter(pipeline, system)
+        is_plain = self._reporter.logs_plainly and pipeline.spans is None
+        self._express = Express(self._mappings, self._readers) if is_plain else None
 
     def apply(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> None:
         """Store the effects of the events, and with the last of them `rows`, such as a position.  It does not sync."""
@@ -54,21 +60,32 @@ class Intake:
     def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> None:
         pipeline = self._pipeline
         mappings = [mapping for mapping in self._mappings if origin.flow in ("", mapping.flow.name)]
+        page_id = state.unique_id()[5:]
         with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
             origin = replace(origin, filling=frozenset(self.filling))
-            seen_ids = pipeline.event_log.seen(self._system, [event.id for event in events if event.id])
-            arrivals = arrivals_of(events, origin, state.unique_id()[5:], seen_ids)
-            spans = pipeline.spans.page(self._system, arrivals) if pipeline.spans and not origin.baseline else None
-            with spans or nullcontext(), pipeline.work() as work:  # leaving the block merges and commits
+            with ExitStack() as spans, pipeline.work() as work:  # leaving the block merges and commits
+                taken = self._express.take(work, events, origin, page_id) if self._express else Taken()
+                rest = events[taken.events :]
+                seen_ids = pipeline.event_log.seen(self._system, [event.id for event in rest if event.id])
+                arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.events)
+                traced = self._start_spans(spans, origin, arrivals)
                 readings = map_page(arrivals, mappings)
                 findings = find_edits(readings, self._readers, work)
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
                 work.late |= rows or {}
-                if spans:
-                    spans.describe(summaries)
-            self._reporter.log(origin, summaries)
-        self._reporter.measure(origin, summaries, findings)
+                if traced:
+                    traced.describe(summaries)
+            self._reporter.log(origin, taken, summaries)
+        self._reporter.measure(origin, taken, summaries, findings)
+
+    def _start_spans(self, spans: ExitStack, origin: Origin, arrivals: list[Arrival]) -> PageSpans | None:
+        """While tracing is on.  They end with `spans`, once the page is stored."""
+        if self._pipeline.spans is None or origin.baseline:
+            return None
+        page = self._pipeline.spans.page(self._system, arrivals)
+        spans.enter_context(page)
+        return page
 
     def _apply_one_by_one(self, events: list[Event], origin: Origin) -> None:
         """Find the events whose records the store refuses, and quarantine those."""

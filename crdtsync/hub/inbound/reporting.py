@@ -5,15 +5,16 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import is_
 
 import xxhash
 
-from crdtsync.hub import codec, compiled
+from crdtsync.hub import codec
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.inbound.arrivals import TEXT_MAX
+from crdtsync.hub.inbound.express import FlowCounts, Taken
 from crdtsync.hub.logs.event_log import PAYLOAD_BYTES_MAX, Entry
 from crdtsync.hub.pages import Arrival, Finding, Origin, Outcome
 from crdtsync.hub.pipeline import Pipeline
@@ -30,8 +31,9 @@ class Reporter:
         self._pipeline, self._system, self._cipher = pipeline, system, pipeline.cipher_for(system)
         # A database has the payloads itself.
         self._keeps_payloads = not connector_class(pipeline.config.systems[system].type).marks_own_writes
+        self.logs_plainly = not self._keeps_payloads and self._cipher is None  # entries have a checksum, no payload
 
-    def log(self, origin: Origin, summaries: Sequence[Finding]) -> None:
+    def log(self, origin: Origin, taken: Taken, summaries: Sequence[Finding]) -> None:
         """Call it once the page is stored.  Backfills, polls' overlap and marked echoes would only fill the log."""
         if origin.baseline:
             logged = [summary for summary in summaries if summary.outcome == "quarantined"]
@@ -40,13 +42,8 @@ class Reporter:
         else:
             logged = [each for each in summaries if each.outcome != "unchanged" or not each.arrival.event.own]
         ids = [id for summary in summaries if (id := summary.arrival.event.id) and not summary.arrival.duplicate]
-        self._pipeline.event_log.append(self._system, origin.received, self._entries(logged), ids)
-
-    def _entries(self, summaries: list[Finding]) -> list[Entry]:
-        if not compiled.AVAILABLE or self._cipher or self._keeps_payloads:
-            return list(map(self._entry, summaries))
-        plain_entry, checksum = compiled.native.plain_entry, xxhash.xxh3_64_hexdigest
-        return [plain_entry(summary, codec.COMPILED, checksum, Entry) or self._entry(summary) for summary in summaries]
+        entries = [*taken.entries, *(codec.pack(self._entry(summary)) for summary in logged)]
+        self._pipeline.event_log.append(self._system, origin.received, entries, ids)
 
     def _entry(self, summary: Finding) -> Entry:
         arrival, event = summary.arrival, summary.arrival.event
@@ -73,22 +70,28 @@ class Reporter:
             return packed
         return self._cipher.seal(packed, "events") if summary.records else None  # else no erasure would find it
 
-    def measure(self, origin: Origin, summaries: Sequence[Finding], findings: Sequence[Finding]) -> None:
-        stats, by_flow = self._pipeline.stats, defaultdict[str, list[Finding]](list)
-        for finding in findings:
-            by_flow[finding.flow.name if finding.flow else ""].append(finding)
-        for flow, some in by_flow.items():
-            counts = Counter([finding.outcome for finding in some])
-            for outcome, number in counts.items():
-                stats.count(flow, "in", outcome, number)
-            if counts["applied"] and not origin.baseline and not origin.attempts:
-                stats.latency(flow, "apply", [time.time() - origin.received], counts["applied"])
+    def measure(self, origin: Origin, taken: Taken, summaries: Sequence[Finding], findings: Sequence[Finding]) -> None:
+        stats = self._pipeline.stats
+        for flow, outcomes, delays in (*taken.counts, *_counts_by_flow(origin, findings)):
+            for outcome, number in outcomes.items():
+                if number:
+                    stats.count(flow, "in", outcome, number)
+            if outcomes.get("applied") and not origin.baseline and not origin.attempts:
+                stats.latency(flow, "apply", [time.time() - origin.received], outcomes["applied"])
                 if origin.kind != "poll":  # a poll's overlap brings old events
-                    events = [finding.arrival.event for finding in some]
-                    delays = [origin.received - each.time for each in events if each.time is not None and not each.own]
                     stats.latency(flow, "detect", delays)
         if unclaimed := sum(not each.by_flow() for each in summaries if each.outcome == "quarantined"):
             stats.count(self._system, "in", "quarantined", unclaimed)
+
+
+def _counts_by_flow(origin: Origin, findings: Sequence[Finding]) -> Iterator[FlowCounts]:
+    by_flow: dict[str, list[Finding]] = defaultdict(list)
+    for finding in findings:
+        by_flow[finding.flow.name if finding.flow else ""].append(finding)
+    for flow, some in by_flow.items():
+        events = [finding.arrival.event for finding in some]
+        delays = [origin.received - event.time for event in events if event.time is not None and not event.own]
+        yield FlowCounts(flow, Counter([finding.outcome for finding in some]), delays)
 
 
 def summarise(arrivals: Sequence[Arrival], findings: list[Finding]) -> list[Finding]:

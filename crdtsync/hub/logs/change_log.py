@@ -47,6 +47,13 @@ class Change(ChangedRecord, gc=False):
     new: dict[str, Any] | None
 
 
+class PackedChange(Struct, gc=False):
+    """A `Change` from the compiled routines, which pack it at once."""
+
+    key: str
+    packed: bytes
+
+
 class LogPage(Struct, array_like=True):
     committed: float
     count: int
@@ -73,6 +80,7 @@ class _Place(Struct):
     size: int
 
 
+_decode_change = codec.decoder(Change)
 _decode_changes = codec.decoder(list[Change])
 _decode_changed_records = codec.decoder(list[ChangedRecord])
 _decode_page = codec.decoder(LogPage)
@@ -88,17 +96,21 @@ def _page_key(entity: str, segment: str, number: int) -> str:
     return f"{state.CHANGES}{entity}/{segment}/{number:012x}"
 
 
-def _compress(changes: Sequence[Change]) -> bytes:
-    return zstandard.compress(codec.pack(changes), COMPRESSION_LEVEL)
+def _compress(changes: Sequence[bytes]) -> bytes:
+    return zstandard.compress(codec.pack_list(changes), COMPRESSION_LEVEL)
 
 
-def _fitting(changes: Sequence[Change]) -> Iterator[tuple[int, bytes]]:
+def _without_values(change: bytes) -> bytes:
+    return codec.pack(replace(_decode_change(change), old=None, new=None))
+
+
+def _fitting(changes: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
     """(number of changes, their compressed form) in pieces that each fit into a row."""
     compressed = _compress(changes)
     if len(compressed) <= ROW_BYTES_MAX:
         yield len(changes), compressed
     elif len(changes) == 1:
-        yield 1, _compress([replace(changes[0], old=None, new=None)])
+        yield 1, _compress([_without_values(changes[0])])
     else:
         yield from _fitting(changes[: len(changes) // 2])
         yield from _fitting(changes[len(changes) // 2 :])
@@ -138,17 +150,18 @@ class ChangeLog:
 
     # -- writing
 
-    def rows_to_append(self, entity: str, changes: Sequence[Change]) -> dict[str, bytes]:
+    def rows_to_append(self, entity: str, changes: Sequence[Change | PackedChange]) -> dict[str, bytes]:
         """The rows that add these changes.  Write them in one batch with the records, before the next call."""
         segment = self._own_segments.get(entity, "")
         stored = self._bucket.lwwregister(ends_prefix(entity) + segment).value if segment else None
         if stored is None:  # the first changes of this run, or retention has removed the whole segment
             segment = f"{state.unique_id()}-{state.short_digest(self._store.node.name)[:8]}"
             self._own_segments[entity] = segment
+        packed = [change.packed if isinstance(change, PackedChange) else codec.pack(change) for change in changes]
         if not self.keeps_values:
-            changes = [replace(change, old=None, new=None) for change in changes]
+            packed = list(map(_without_values, packed))
         end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
-        for count, compressed in _fitting(changes):
+        for count, compressed in _fitting(packed):
             rows[_page_key(entity, segment, end.count)] = codec.pack(LogPage(time.time(), count, end.size, compressed))
             end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
         rows[ends_prefix(entity) + segment] = codec.pack(end)
@@ -164,7 +177,7 @@ class ChangeLog:
             changes = page.changes()
             kept = [replace(change, old=None, new=None) if change.key == key else change for change in changes]
             if kept != changes:
-                self._store.rows.put(item.key, replace(page, compressed=_compress(kept)))
+                self._store.rows.put(item.key, replace(page, compressed=_compress(list(map(codec.pack, kept)))))
 
     # -- retention
 

@@ -44,8 +44,8 @@ class EventLog:
             found.update(compress(ids, self._logs.packed(f"{state.EVENT_IDS}{today - age}/", names)))
         return found
 
-    def append(self, system: str, received: float, entries: list[Entry], ids: list[str]) -> None:
-        """Log entries and remember ids.  Call it after the events' effects are stored."""
+    def append(self, system: str, received: float, entries: list[bytes], ids: list[str]) -> None:
+        """Log packed entries and remember ids.  Call it after the events' effects are stored."""
         prefix = f"{state.EVENT_IDS}{int(time.time() // DAY)}/"
         for start in range(0, len(ids), 5000):
             keys = [prefix + state.digest(system, id) for id in ids[start : start + 5000]]
@@ -53,8 +53,8 @@ class EventLog:
         if entries:
             self._write(system, received, entries)
 
-    def _write(self, system: str, received: float, entries: list[Entry]) -> None:
-        packed = codec.pack([system, received, entries])
+    def _write(self, system: str, received: float, entries: list[bytes]) -> None:
+        packed = codec.pack_list([codec.pack(system), codec.pack(received), codec.pack_list(entries)])
         if len(packed) > ROW_BYTES and len(entries) > 1:
             self._write(system, received, entries[: len(entries) // 2])
             self._write(system, received, entries[len(entries) // 2 :])

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
-from crdtsync.hub import compiled
+from crdtsync.hub import codec, compiled
 from crdtsync.hub.mapping.fields import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.pages import Arrival, Invalid, Reading
+
+if TYPE_CHECKING:
+    from crdtsync.hub._native import ColumnReader
 
 
 class FlowMapping:
@@ -16,15 +19,22 @@ class FlowMapping:
 
     def __init__(self, mapper: Mapper) -> None:
         self.flow, self._mapper = mapper.flow, mapper
-        self.shortcut: Callable[[Arrival], Reading | None] = lambda arrival: None  # None: it is left to `read`
+        self.columns: ColumnReader | None = None  # compiled, if the flow reads plain columns
         if compiled.AVAILABLE and (columns := mapper.reading_columns()) is not None:
             is_typed = bool(mapper.fields.typed)
-            self.shortcut = compiled.native.ColumnReader(
-                mapper.flow, columns.key, columns.fields, is_typed, RECORD_BYTES_MAX, self._finishes, Reading
-            ).read
+            self.columns = compiled.native.ColumnReader(
+                codec.COMPILED,
+                self.flow,
+                columns.key,
+                columns.fields,
+                is_typed,
+                RECORD_BYTES_MAX,
+                self._finishes,
+                Reading,
+            )
 
     def read(self, arrival: Arrival) -> Reading:
-        return _read(arrival, self._mapper)
+        return (self.columns and self.columns.read(arrival)) or _read(arrival, self._mapper)
 
     def _finishes(self, values: dict[str, Any]) -> bool:
         try:
@@ -40,11 +50,7 @@ def map_page(arrivals: Sequence[Arrival], flows: Sequence[FlowMapping]) -> list[
         resource: [each for each in flows if each.flow.resource in ("", resource)]
         for resource in {arrival.event.resource for arrival in arrivals}
     }
-    return [
-        taker.shortcut(arrival) or taker.read(arrival)
-        for arrival in arrivals
-        for taker in takers[arrival.event.resource]
-    ]
+    return [taker.read(arrival) for arrival in arrivals for taker in takers[arrival.event.resource]]
 
 
 def _read(arrival: Arrival, mapper: Mapper) -> Reading:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from crdtsync.hub import codec, compiled, state
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.logs.change_log import Change
+from crdtsync.hub.logs.change_log import Change, PackedChange
 from crdtsync.hub.records import stored
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
@@ -45,7 +45,7 @@ class EntityWork:
         """`untouched`: every write by a service to one of the entity's maps has been merged."""
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
         self.expanded: dict[str, Record] = {}
-        self.changes: list[Change] = []  # for the change log
+        self.changes: list[Change | PackedChange] = []  # for the change log
         self._store = store
         self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
