@@ -55,6 +55,7 @@ def test_arrays_and_json_store_and_refuse_the_same_values(db, monkeypatch):
     as_arrays = outcomes()
     assert sum("json_to_recordset" in statement for statement in sent) < len(as_arrays) / 4
     assert "too long" in as_arrays["varchar(3)", "'calm'"] and as_arrays["text", "'NULL'"] == "'NULL'"
+    monkeypatch.setattr(rowsets, "_compiled_arrays", lambda *_: None)
     monkeypatch.setattr(rowsets, "_array", lambda *_: "")
     assert outcomes() == as_arrays
 

@@ -15,12 +15,12 @@ from types import NoneType
 from typing import Any
 from uuid import UUID
 
-from crdtsync.hub import jsontext
+from crdtsync.hub import compiled, jsontext
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Column, Database, Relation
 
-Rows = Mapping[int, Mapping[str, Any]]  # columns other than the key, by the write's index in the batch
+Rows = list[Mapping[str, Any]]  # the columns other than the key
 
 TEXTS = {NoneType, str}
 DECIMALS = {NoneType, Decimal}
@@ -39,33 +39,74 @@ class RowSet:
     key_array: str  # all keys in SQL, if the key is one column that can travel as an array
 
 
-def row_sets(db: Database, table: Relation, keys: list[str], writes: Sequence[Write], rows: Rows) -> Iterator[RowSet]:
-    """A row set for each set of columns.  Generated columns are left out."""
-    for given, indexes in _by_columns(rows).items():
-        others = [name for name in given if name not in keys and not table.columns[name].generated]
-        members = [rows[index] for index in indexes]
-        items = {name: [writes[index].key_data[name] for index in indexes] for name in keys}
-        items |= {name: [row[name] for row in members] for name in others}
-        fields = {f"c{number}": (table.columns[name], items[name]) for number, name in enumerate(items)}
-        arrays = [_array(db, column, column_items) for column, column_items in fields.values()]
-        if all(arrays):
-            numbers = f"'{{{values.dumps(indexes).decode()[1:-1]}}}'::int[]"
-            relation = f"unnest({numbers}, {', '.join(arrays)}) v (n, {', '.join(fields)})"
-        else:
-            relation = _recordset(db, indexes, fields)
-        expressions = {name: f"v.{field}" for name, field in zip(items, fields, strict=True)}
-        yield RowSet(indexes, relation, expressions, arrays[0] if len(keys) == 1 else "")
+def row_sets(
+    db: Database, table: Relation, keys: list[str], writes: Sequence[Write], indexes: list[int], rows: Rows
+) -> Iterator[RowSet]:
+    """A row set for each set of columns.  `rows` has one row for each of `indexes`.  Generated columns are left out."""
+    if not indexes:
+        return
+    # Most batches have one set of columns, which the compiled pass finds out on its way.
+    if (ready := _compiled_arrays(table, tuple(sorted(rows[0])), rows)) is not None:
+        yield _row_set(db, table, keys, writes, indexes, rows, ready)
+        return
+    for given, places in _by_columns(rows).items():
+        members = [rows[place] for place in places]
+        ready = _compiled_arrays(table, given, members) or {}
+        yield _row_set(db, table, keys, writes, [indexes[place] for place in places], members, ready)
+
+
+def _compiled_arrays(table: Relation, names: tuple[str, ...], rows: Rows) -> dict[str, str] | None:
+    """What `_array` gives for the columns that have only ordinary values, if all rows have just these names."""
+    if not compiled.AVAILABLE:
+        return None
+    columns = [table.columns[name] for name in names]
+    literals = compiled.native.array_literals(rows, names, columns, jsontext.loads, values.dumps)
+    if literals is None:
+        return None
+    return {name: f"{text}::{table.columns[name].type}[]" for name, text in zip(names, literals, strict=True) if text}
+
+
+def _row_set(
+    db: Database,
+    table: Relation,
+    keys: list[str],
+    writes: Sequence[Write],
+    indexes: list[int],
+    rows: Rows,
+    ready: dict[str, str],
+) -> RowSet:
+    """`ready` has the arrays of some columns."""
+    key_rows: Rows = [writes[index].key_data for index in indexes]
+    others = [name for name in sorted(rows[0]) if name not in keys and not table.columns[name].generated]
+    sources = dict.fromkeys(keys, key_rows) | dict.fromkeys(others, rows)
+    ready = {name: ready[name] for name in others if name in ready}
+    ready |= _compiled_arrays(table, tuple(keys), key_rows) or {}
+    fields = {f"c{number}": name for number, name in enumerate(sources)}
+
+    def items(name: str) -> list[Any]:
+        return [row[name] for row in sources[name]]
+
+    arrays = [ready.get(name) or _array(db, table.columns[name], items(name)) for name in sources]
+    if all(arrays):
+        numbers = f"'{{{values.dumps(indexes).decode()[1:-1]}}}'::int[]"
+        relation = f"unnest({numbers}, {', '.join(arrays)}) v (n, {', '.join(fields)})"
+    else:
+        columns = {field: (table.columns[name], items(name)) for field, name in fields.items()}
+        relation = _recordset(db, indexes, columns)
+    expressions = {name: f"v.{field}" for field, name in fields.items()}
+    return RowSet(indexes, relation, expressions, arrays[0] if len(keys) == 1 else "")
 
 
 def _by_columns(rows: Rows) -> dict[tuple[str, ...], list[int]]:
+    """The places in `rows` for each set of names."""
     groups: dict[tuple[str, ...], list[int]] = {}
     unsorted: dict[tuple[str, ...], list[int]] = {}  # the same lists, so that most rows' names need no sorting
-    for index, row in rows.items():
+    for place, row in enumerate(rows):
         names = tuple(row)
         group = unsorted.get(names)
         if group is None:
             group = unsorted[names] = groups.setdefault(tuple(sorted(names)), [])
-        group.append(index)
+        group.append(place)
     return groups
 
 

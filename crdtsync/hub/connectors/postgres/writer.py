@@ -10,13 +10,14 @@ There, rows that look new are looked up before they are updated, and RETURNING s
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
 import psycopg2
 from psycopg2 import errors
 
+from crdtsync.hub import compiled
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
@@ -62,8 +63,9 @@ class Writer:
     def write(self, writes: Sequence[Write]) -> list[Result]:
         self.writes = writes
         results = self._misfits()
-        results |= self._attempt([index for index in range(len(writes)) if index not in results])
-        return [results.get(index, OK) for index in range(len(writes))]
+        everything = list(range(len(writes)))
+        results |= self._attempt([index for index in everything if index not in results] if results else everything)
+        return [results.get(index, OK) for index in everything] if results else [OK] * len(writes)
 
     def _misfits(self) -> dict[int, Result]:
         """The rejections of the writes that have a column which the table lacks."""
@@ -89,12 +91,12 @@ class Writer:
             return {batch[0]: Result("rejected", f"PostgreSQL refused the row: {reason}.")}
         return self._attempt(batch[: len(batch) // 2]) | self._attempt(batch[len(batch) // 2 :])
 
-    def _row_sets(self, rows: Rows) -> Iterator[RowSet]:
-        return row_sets(self.db, self.table, self.keys, self.writes, rows)
+    def _row_sets(self, batch: list[int], rows: Rows) -> Iterator[RowSet]:
+        return row_sets(self.db, self.table, self.keys, self.writes, batch, rows)
 
-    def _keys_of(self, batch: Iterable[int]) -> Iterator[RowSet]:
+    def _keys_of(self, batch: list[int]) -> Iterator[RowSet]:
         """A row set with only the keys, unless there are none."""
-        return self._row_sets(dict.fromkeys(batch, NO_COLUMNS))
+        return self._row_sets(batch, [NO_COLUMNS] * len(batch))
 
     def _joined(self, rows: RowSet) -> str:
         """The condition that pairs the table `t` with a row set."""
@@ -106,7 +108,7 @@ class Writer:
         into = f"{self.table.sql} ({quoted(row)}) OVERRIDING SYSTEM VALUE"
         return f"INSERT INTO {into} SELECT {', '.join(row.values())} FROM {rest}"
 
-    def _delete(self, transaction: Transaction, batch: Iterable[int]) -> None:
+    def _delete(self, transaction: Transaction, batch: list[int]) -> None:
         for rows in self._keys_of(batch):
             if rows.key_array:
                 where = f"WHERE t.{quote(self.keys[0])} = ANY ({rows.key_array})"
@@ -118,8 +120,9 @@ class Writer:
         writes = self.writes
         if self.slot:
             self._mark(transaction, batch)
-        self._delete(transaction, [index for index in batch if writes[index].deleted])
-        live = [index for index in batch if not writes[index].deleted]
+        deleted = [index for index in batch if writes[index].deleted]
+        self._delete(transaction, deleted)
+        live = [index for index in batch if not writes[index].deleted] if deleted else batch
         if live and self.by_index:
             transaction.add(BY_INDEX)
         stored: Stored = {}
@@ -152,7 +155,7 @@ class Writer:
         """Update the changed columns, and return the writes that found their row."""
         present: set[int] = set()
         returns_rows = self.reads_back and self.simple
-        for rows in self._row_sets({index: self.writes[index].changed for index in batch}):
+        for rows in self._row_sets(batch, [self.writes[index].changed for index in batch]):
             assignments = [f"{quote(name)} = {v}" for name, v in rows.columns.items() if name not in self.keys]
             if not assignments:
                 continue
@@ -167,7 +170,7 @@ class Writer:
 
     def _insert(self, transaction: Transaction, batch: list[int], new: set[int], stored: Stored) -> None:
         """Create the rows that are absent.  Those in `new` are known to be."""
-        for rows in self._row_sets({index: self.writes[index].data for index in batch}):
+        for rows in self._row_sets(batch, [self.writes[index].data for index in batch]):
             if not new.issuperset(rows.indexes):
                 absent = f"NOT EXISTS (SELECT FROM {self.table.rows} t WHERE {self._joined(rows)})"
                 transaction.add(self._insertion(rows.columns, f"{rows.relation} WHERE {absent}"))
@@ -185,6 +188,8 @@ class Writer:
             stored |= _by_index(transaction.query(select, as_text=True))
         ((lsn,),) = transaction.query("SELECT pg_current_wal_insert_lsn() - '0/0'")
         events = self.source.read(stored.values(), version_at(int(lsn), self.db.settings.lsn_offset), own=True)
+        if compiled.AVAILABLE:
+            return compiled.native.ok_results(stored, events, Result)
         return {index: Result("ok", "", event) for index, event in zip(stored, events, strict=True)}
 
     def _history(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
@@ -193,14 +198,14 @@ class Writer:
         t_start, t_end, t_current, t_version = (f"t.{quote(name)}" for name in options.history_columns)
         # The lock keeps a second hub out.
         transaction.add(f"SELECT pg_advisory_xact_lock(hashtext('crdtsync'), {table.oid}::oid::int4)")
-        self._delete(transaction, (index for index in batch if writes[index].erase))
+        self._delete(transaction, [index for index in batch if writes[index].erase])
 
         def stamped(write: Write) -> dict[str, Any]:
             return {**write.data, start: datetime.fromtimestamp(write.time or time.time(), UTC), version: write.version}
 
         for deleted in (True, False):
-            rows = {i: stamped(writes[i]) for i in batch if writes[i].deleted == deleted and not writes[i].erase}
-            for row_set in self._row_sets(rows):
+            chosen = [index for index in batch if writes[index].deleted == deleted and not writes[index].erase]
+            for row_set in self._row_sets(chosen, [stamped(writes[index]) for index in chosen]):
                 row, relation = row_set.columns, row_set.relation
                 periods = f"FROM {table.rows} t WHERE {self.same_key}"
                 is_new = f"NOT EXISTS (SELECT {periods} AND {t_version} >= {row[version]})"
