@@ -17,6 +17,10 @@ MODE_OF = {"store_as": "write-through", "ttl": "write-through"}
 MODE_OF |= dict.fromkeys(("format", "body_field", "max_length", "start"), "stream")
 
 
+def _packed_append(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
+    return list(map(pack, streams.append(flow, writes)))
+
+
 class Redis(Connector):
     Settings = RedisSettings
     Options = RedisOptions
@@ -87,14 +91,14 @@ class Redis(Connector):
             return results
         if mode == "stream" and (erased := {write.key.encode() for write in writes if write.erase}):
             streams.erase(self.client, flow.resource, erased)
-        commands = streams.append if mode == "stream" else cache.store
+        commands = _packed_append if mode == "stream" else cache.packed_store
         try:
-            packed = list(map(pack, commands(flow, writes)))
+            packed = commands(flow, writes)
         except (TypeError, ValueError):  # find the records at fault, and send the others
             packed = []
             for index, write in enumerate(writes):
                 try:
-                    packed += list(map(pack, commands(flow, [write])))
+                    packed += commands(flow, [write])
                 except (TypeError, ValueError) as error:
                     results[index] = Result("rejected", f"The record cannot be encoded: {error}")
         self.client.transaction(packed)

@@ -9,11 +9,11 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
-from crdtsync.hub import jsontext
+from crdtsync.hub import compiled, jsontext
 from crdtsync.hub.connector import Page, Write
 from crdtsync.hub.connectors.documents import stored_event
 from crdtsync.hub.connectors.messages import record_of
-from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pairs
+from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs
 from crdtsync.hub.spec import Flow
 
 
@@ -44,6 +44,17 @@ def store(flow: Flow, writes: Sequence[Write]) -> list[Command]:
         entries: Iterator[Command] = zip(records, map(jsontext.dumps, records.values()), strict=True)
         commands.append(("MSET", *chain.from_iterable(entries)))
     return commands
+
+
+def packed_store(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
+    """The commands of `store`, packed.  A compiled pass packs the MSET, which spares copies of every record."""
+    if compiled.AVAILABLE and flow.options.store_as != "hash" and not flow.options.ttl:
+        live = [write for write in writes if not write.deleted]
+        if live and (mset := compiled.native.packed_mset(live, *_around_key(flow), jsontext.dumps)):
+            if len(live) == len(writes):
+                return [mset]
+            return [pack(remove(flow, [write for write in writes if write.deleted])), mset]
+    return list(map(pack, store(flow, writes)))
 
 
 def _hash_fields(record: dict[str, Any]) -> list[str | bytes]:
