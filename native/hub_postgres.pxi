@@ -4,6 +4,11 @@ cdef enum:
     DIGITS_MAX = 18  # any number of this length fits in 63 bits
     UUID_LENGTH = 36
     TUPLE_START = 6  # in a change: after the message's type, the table's OID and the tuple's type
+    BEGIN_SIZE = 21
+    COMMIT_SIZE = 26
+    POSTGRES_EPOCH = 946684800  # `pgoutput.EPOCH`
+    NUMBER_BITS = 12  # as in `rows`
+    NUMBER_MAX = 4095
 
 
 def parse_numeric(str text not None):
@@ -123,11 +128,25 @@ def read_tuple(bytes message not None, Py_ssize_t at, list columns not None):
     return data, at
 
 
+cdef bint mark_covers(mark, layout, dict data) except -1:
+    """`pgoutput._Mark.covers`, which is called unless the keys are parsed and are one integer or text."""
+    keys, names = mark._keys, mark._names
+    if keys is not None and len(names) == 1:
+        value = data.get(names[0])
+        if type(value) is int or type(value) is str:
+            return value in keys
+    return mark.covers(layout, data)
+
+
 def simple_change(bytes message not None, dict layouts not None, transaction, event_type):
     """The event that `pgoutput.Decoder` makes of an insert, or of an update without an old row, in a plain table.
 
     Returns None, and changes nothing, for any other message.
     """
+    return simple_event(message, layouts, transaction, maker_of(event_type))
+
+
+cdef object simple_event(bytes message, dict layouts, transaction, Maker events):
     cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
     cdef dict data
     if PyBytes_GET_SIZE(message) < TUPLE_START or content[0] not in b"IU" or content[TUPLE_START - 1] != c"N":
@@ -147,8 +166,62 @@ def simple_change(bytes message not None, dict layouts not None, transaction, ev
         version += 1
         transaction.version = version
     mark = transaction.mark
-    own = mark is not None and mark.table == oid and mark.covers(layout, data)
-    event = maker_of(event_type).make((source.resource, data, False, "", transaction.time, version, current, own))
+    own = mark is not None and mark.table == oid and mark_covers(mark, layout, data)
+    event = events.make((source.resource, data, False, "", transaction.time, version, current, own))
     event.type = "insert" if content[0] == c"I" else "update"
     event.transaction = transaction.id
     return event
+
+
+cdef inline uint64_t uint64_at(const unsigned char* data) noexcept:
+    return <uint64_t>uint32_at(data) << 32 | uint32_at(data + 4)
+
+
+cdef bint feed_boundary(decoder, bytes message, Maker transactions) except -1:
+    """`pgoutput.Decoder.feed` for a BEGIN or a COMMIT. Returns False, and changes nothing, for any other message."""
+    cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
+    cdef Py_ssize_t size = PyBytes_GET_SIZE(message)
+    cdef object lsn, version
+    if size == BEGIN_SIZE and content[0] == c"B":
+        lsn = uint64_at(content + 1)
+        version = (lsn + decoder._offset) << <object>NUMBER_BITS
+        began = <double>POSTGRES_EPOCH + <double><int64_t>uint64_at(content + 9) / 1e6
+        name = str(uint32_at(content + 17))
+        decoder._transaction = transactions.make((name, began, version, version + <object>NUMBER_MAX))
+        decoder.in_transaction = True
+    elif size == COMMIT_SIZE and content[0] == c"C":
+        lsn = uint64_at(content + 10)
+        decoder.in_transaction = False
+    else:
+        return False
+    if lsn > decoder.lsn:
+        decoder.lsn = lsn
+    return True
+
+
+def read_page(read, waits, decoder, confirmed, stored, tuple limits not None, transaction_type, event_type):
+    """`pgoutput.reference_read_page`."""
+    cdef Maker event_maker = maker_of(event_type), transactions = maker_of(transaction_type)
+    cdef list events = decoder.events
+    cdef dict layouts = decoder._layouts
+    cdef Py_ssize_t messages_max, events_max, bytes_max, size = 0
+    cdef bytes payload
+    messages_max, events_max, bytes_max = limits
+    for _ in range(messages_max):
+        message = read()
+        if message is None:
+            if not waits():
+                return
+            continue
+        payload = message.payload
+        if not feed_boundary(decoder, payload, transactions):
+            event = simple_event(payload, layouts, decoder._transaction, event_maker)
+            if event is None:
+                decoder.feed(payload)
+            else:
+                events.append(event)
+        size += <Py_ssize_t>message.data_size
+        if len(events) >= events_max or size >= bytes_max:
+            return
+        if events and message.data_start <= confirmed and decoder.lsn > stored:
+            return

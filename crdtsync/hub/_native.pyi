@@ -142,3 +142,13 @@ def array_literals(
 ) -> list[str] | None: ...
 def ok_results(indexes: Iterable[int], events: list[Event], result_type: type[Result]) -> dict[int, Result]: ...
 def packed_mset(writes: list[Write], prefix: str, suffix: str, dumps: Callable[[Any], bytes]) -> bytes | None: ...
+def read_page(
+    read: Callable[[], Any],
+    waits: Callable[[], bool],
+    decoder: Any,
+    confirmed: int,
+    stored: int,
+    limits: tuple[int, int, int],
+    transaction_type: type,
+    event_type: type[Event],
+) -> None: ...

@@ -2,6 +2,7 @@
 
 import json
 import struct
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
@@ -60,6 +61,10 @@ def begin(number, lsn=1000):
     return b"B" + struct.pack(">QqI", lsn, 5_000_000, number)
 
 
+def commit(lsn):
+    return b"C\0" + struct.pack(">QQq", 0, lsn, 0)
+
+
 def mark(content):
     text = json.dumps(content).encode()
     return b"M\1" + bytes(8) + b"crdtsync:slot\0" + struct.pack(">I", len(text)) + text
@@ -86,17 +91,24 @@ def use(patch, implementation):
     return values.PARSERS | {1700: _native.parse_numeric, 2950: _native.parse_uuid}
 
 
-def decode(implementation, messages, identity=("id",)):
-    """The events of messages about the table `items`."""
+def decoder_of_items(parsers, identity=("id",), lsn_offset=0):
+    """A decoder that knows the table `items`."""
     flow = Flow("erp", "item", "in", resource="items", options=Options())
     table = Relation(TABLE, "public", "items", "public.items", False, True, {}, [], list(identity), False)
     relation = b"R" + struct.pack(">I", TABLE) + b"public\0items\0d" + struct.pack(">H", len(TYPES))
     for name, oid in TYPES.items():
         relation += bytes([name in identity]) + name.encode() + b"\0" + struct.pack(">Ii", oid, -1)
+    decoder = pgoutput.Decoder("slot", lsn_offset, parsers.get)
+    decoder.sources = [Source("items", table, [flow])]
+    decoder.feed(relation)
+    return decoder
+
+
+def decode(implementation, messages, identity=("id",)):
+    """The events of messages about the table `items`."""
     with pytest.MonkeyPatch.context() as patch:
-        decoder = pgoutput.Decoder("slot", 0, use(patch, implementation).get)
-        decoder.sources = [Source("items", table, [flow])]
-        for message in (relation, *messages):
+        decoder = decoder_of_items(use(patch, implementation), identity)
+        for message in messages:
             decoder.feed(message)
     return decoder.events
 
@@ -189,3 +201,36 @@ def test_late_changes_of_a_huge_transaction_share_a_version_and_are_current(impl
 def test_a_mark_covers_its_keys_until_the_transaction_ends(implementation, content, own):
     events = decode(implementation, [begin(1), mark(content), change(b"I", ROW), begin(2), change(b"U", ROW)])
     assert [event.own for event in events] == [own, False]
+
+
+def pages(implementation, stream, stored, limits):
+    """The decoder's state after each page.  In `stream`, a payload of None stands for a moment without a message."""
+    unread = [
+        payload and SimpleNamespace(payload=payload, data_size=len(payload), data_start=at) for payload, at in stream
+    ]
+    read_page = pgoutput.reference_read_page if implementation == "pure" else pgoutput.read_page
+    states = []
+    with pytest.MonkeyPatch.context() as patch:
+        decoder = decoder_of_items(use(patch, implementation), lsn_offset=7)
+
+        def waits():
+            return bool(unread) and decoder.in_transaction
+
+        while unread:
+            read_page(lambda: unread.pop(0) if unread else None, waits, decoder, 1, stored, limits)
+            states.append((repr(decoder.events), decoder.lsn, decoder.in_transaction, len(unread)))
+            decoder.events = []
+    return states
+
+
+@needs_native
+@settings(max_examples=laws.cases(150), deadline=None)
+@given(
+    st.lists(st.tuples(MESSAGES | st.none() | st.builds(commit, st.integers(0, 2**50)), st.integers(0, 3)), max_size=8),
+    st.sampled_from([0, 1000, 2**50]),
+    st.tuples(st.integers(1, 12), st.integers(1, 4), st.sampled_from([100, 10_000])),
+)
+def test_compiled_and_reference_end_pages_alike(stream, stored, limits):
+    marked = [begin(1), mark([TABLE, ["id"], [["7"]]]), *(change(b"I", (key, *ROW[1:])) for key in "787")]
+    stream = [(payload, 2) for payload in marked] + stream
+    assert pages("native", stream, stored, limits) == pages("pure", stream, stored, limits)

@@ -1,7 +1,8 @@
 """A parser for version 1 of the pgoutput protocol, which sends complete transactions in commit order.
 
 The manual describes the messages under "Logical Replication Message Formats".  If the hub's extension is built, its
-`simple_change` decodes the commonest changes in place of `Decoder._change`.
+`simple_change` decodes the commonest changes in place of `Decoder._change`, and its `read_page` also decodes BEGIN and
+COMMIT.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ BEGIN, COMMIT, DELETE, INSERT, MESSAGE, RELATION, TRUNCATE, UPDATE = b"BCDIMRTU"
 NEW, KEY_ONLY, TEXT, NULL = b"NKtn"
 OPERATIONS = {INSERT: "insert", UPDATE: "update", DELETE: "delete"}
 MARK = "crdtsync"  # the prefix of the logical message that announces the hub's own writes
+
+Limits = tuple[int, int, int]  # of a page: its messages, events and bytes
 
 _uint32 = struct.Struct(">I").unpack_from
 _uint64 = struct.Struct(">Q").unpack_from
@@ -220,3 +223,35 @@ class Decoder:
                 event = Event(resource, {}, id=name, time=transaction.time, type="truncate", error=error)
                 event.transaction = transaction.id
                 self.events.append(event)
+
+
+def reference_read_page(
+    read: Callable[[], Any], waits: Callable[[], bool], decoder: Decoder, confirmed: int, stored: int, limits: Limits
+) -> None:
+    """Feed the decoder until a page must end.  If `read` has no message, `waits` says whether to go on."""
+    messages_max, events_max, bytes_max = limits
+    feed, events, size = decoder.feed, decoder.events, 0
+    for _ in range(messages_max):
+        message = read()
+        if message is None:
+            if not waits():
+                return
+            continue
+        feed(message.payload)
+        size += message.data_size
+        if len(events) >= events_max or size >= bytes_max:
+            return
+        # After a message at a confirmed LSN, psycopg2 would answer a keepalive by confirming all that it has read.
+        # The rows of overlapping transactions are such messages, so earlier transactions must be stored first.
+        if message.data_start <= confirmed and events and decoder.lsn > stored:
+            return
+
+
+def read_page(
+    read: Callable[[], Any], waits: Callable[[], bool], decoder: Decoder, confirmed: int, stored: int, limits: Limits
+) -> None:
+    """`reference_read_page`, compiled if the hub's extension is built."""
+    if compiled.AVAILABLE:
+        compiled.native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, Event)
+    else:
+        reference_read_page(read, waits, decoder, confirmed, stored, limits)

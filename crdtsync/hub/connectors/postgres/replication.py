@@ -19,7 +19,7 @@ from psycopg2.extras import LogicalReplicationConnection
 from crdtsync.hub.connector import IDLE_SECONDS, Page, Unavailable
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Database
-from crdtsync.hub.connectors.postgres.pgoutput import Decoder
+from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.sql import quote, quoted
 
@@ -100,26 +100,17 @@ class Replication:
 
     def _read(self, stored: int) -> None:
         """Decode until a page is full, or nothing more is waiting after a commit, or IDLE_SECONDS have passed."""
-        decoder, read, confirmed = self.decoder, self.cursor.read_message, self.confirmed
-        feed, events, size, deadline = decoder.feed, decoder.events, 0, time.monotonic() + IDLE_SECONDS
-        for _ in range(PAGE_MESSAGES):
-            try:
-                message = read()
-            except errors.UndefinedObject:
-                raise Unavailable(self.publication.slot_too_old) from None
-            if message is None:
-                self._note_keepalive()
-                if (events and not decoder.in_transaction) or not self._await_data(deadline):
-                    return
-                continue
-            feed(message.payload)
-            size += message.data_size
-            if len(events) >= PAGE_EVENTS or size >= PAGE_BYTES:
-                return
-            # After a message at a confirmed LSN, psycopg2 would answer a keepalive by confirming all that it has read.
-            # The rows of overlapping transactions are such messages, so earlier transactions must be stored first.
-            if message.data_start <= confirmed and events and decoder.lsn > stored:
-                return
+        decoder, deadline = self.decoder, time.monotonic() + IDLE_SECONDS
+
+        def waits() -> bool:
+            self._note_keepalive()
+            return (decoder.in_transaction or not decoder.events) and self._await_data(deadline)
+
+        limits = (PAGE_MESSAGES, PAGE_EVENTS, PAGE_BYTES)
+        try:
+            read_page(self.cursor.read_message, waits, decoder, self.confirmed, stored, limits)
+        except errors.UndefinedObject:
+            raise Unavailable(self.publication.slot_too_old) from None
 
     def _note_keepalive(self) -> None:
         """Advance past log that has nothing for the hub, which the slot would otherwise retain."""
