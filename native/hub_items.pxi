@@ -15,15 +15,20 @@ cdef class ItemBuilder:
         self.row, self.writes, self.item_type = Row(codec, unpack), maker_of(write_type), item_type
         self.key_column, self.columns, self.sends, self.sent = key_column, columns, sends, {}
 
-    def whole_record(self, key, bytes packed, str id_prefix not None):
-        """`OneWay._item` with its id, for the row of a settled record; None for any other row."""
+    def whole_records(self, keys, list rows not None, str flow_id not None, digest):
+        """`OneWay._planned` for each record that is settled, and None for any other."""
+        return [self.whole_record(key, packed, flow_id, digest) for key, packed in zip(keys, rows)]
+
+    cdef object whole_record(self, str key, bytes packed, str flow_id, digest):
         cdef Row row = self.row
+        cdef char[17] version
         if packed is None or not row.read_published(packed):
             return None
         cdef dict values = self.selected(row)
         data = self.shaped(values)
-        write = self.write(row, key, data, data, None, {}, f"{id_prefix}-{row.version:x}")
-        return self.item_type(write, values)
+        snprintf(version, 17, "%llx", <unsigned long long>row.version)
+        id = f"{flow_id}-{digest(key.encode())}-{version.decode('ascii')}"
+        return self.item_type(self.write(row, key, data, data, None, {}, id), values)
 
     cdef object for_intent(self, Row row, key, dict values, dict changed, intent, ref):
         """`items.item_for_intent`. `values` are all that the flow writes, and `changed` the intent's."""

@@ -111,7 +111,7 @@ class Pipeline:
         for route in self.routes.values():
             flow = route.flow
             if flow.entity == entity and flow.inbound and not flow.movements:
-                links[route.links] = LinkInfo(flow.system, flow.link, merged=not flow.dry_run)
+                links[route.link_prefix] = LinkInfo(flow.system, flow.link, merged=not flow.dry_run)
         return links
 
     def _merger_of(self, entity: str) -> Merger:
@@ -143,7 +143,7 @@ class Pipeline:
 
     def _fits_settled_form(self, entity: str, links: dict[str, LinkInfo]) -> bool:
         """Whether all its systems have exact logs, and each of its values is that of one edit."""
-        if any(route.rules.history for route in self.routes.values() if route.links in links):
+        if any(route.rules.history for route in self.routes.values() if route.link_prefix in links):
             return False
         return all(
             field.merge not in ("ledger", *ACCUMULATING) for field in self.config.entities[entity].fields.values()

@@ -20,7 +20,7 @@ class Route:
     flow: Flow
     mapper: Mapper
     rules: Rules
-    links: str  # prefix of its links
+    link_prefix: str  # of the keys of its links' rows
     two_way: bool
     fingerprint: str  # of what the flow reads and writes.  When it changes, the flow is backfilled and delivered again
     reading: Mapper  # of the flow that reads the same link, if another one does
@@ -40,7 +40,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None) -> dict[str, Route]
             flow=flow,
             mapper=Mapper(flow, fields[flow.entity]),
             rules=Rules(_policies(config, reader), history),
-            links=state.link_prefix(flow.entity, link_name(reader)),
+            link_prefix=state.link_prefix(flow.entity, link_name(reader)),
             two_way=two_way,
             fingerprint=_fingerprint(config, flow, two_way),
             reading=Mapper(reader, fields[flow.entity]),

@@ -11,7 +11,7 @@ KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
 
 
 def _row(route: Route, alias: str) -> str:
-    return state.ALIASES + state.digest(route.links, alias)
+    return state.ALIASES + state.digest(route.link_prefix, alias)
 
 
 def note_aliases(work: Work, route: Route, key: str, event: Event) -> None:
@@ -25,7 +25,7 @@ def keys_under(work: Work, route: Route, event: Event) -> list[str]:
     """The keys that the system has under the event's first alias, except those that another record has taken over."""
     found = []
     for key, ref in (work.get(_row(route, event.aliases[0])) or {}).items():
-        link = work.link(work.record(route.flow.entity, key), route.links)
+        link = work.link(work.record(route.flow.entity, key), route.link_prefix)
         if event.erase or (link.exists and (ref is None or link.ref in (None, ref))):
             found.append(key)
     return found

@@ -74,11 +74,11 @@ class RecordReader:
         flow, route = self._flow, self._route
         if not (flow.where or flow.transform) or route.rules.history or flow.name in arrival.origin.filling:
             return False
-        link = work.link(record, route.links)
+        link = work.link(record, route.link_prefix)
         if link.known:
             return False
         link.observe(route.rules, {EXISTS: False}, arrival.version, arrival.time, own=True)
-        record.dirty[route.links] = route.rules
+        record.dirty[route.link_prefix] = route.rules
         return True
 
     def _snapshot(self, work: Work, record: Record, reading: Reading) -> Snapshot:
@@ -91,7 +91,7 @@ class RecordReader:
         return snapshot
 
     def _validate(self, work: Work, record: Record, values: dict[str, Any], snapshot: Snapshot, own: bool) -> None:
-        link = work.link(record, self._route.links)
+        link = work.link(record, self._route.link_prefix)
         differing = {name for name in values if link.known.get(name, UNKNOWN) != snapshot[name]}
         if own and differing <= link.written.keys():
             return
@@ -107,7 +107,7 @@ class RecordReader:
                 # The echo of the hub's next write will show these values, and must not pass them off as its own.
                 for name in (differing - self._fields.ledgers) & link.written.keys():
                     del link.written[name]
-                    record.dirty[self._route.links] = self._route.rules
+                    record.dirty[self._route.link_prefix] = self._route.rules
             raise
 
     def _observe(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> bool:
@@ -123,7 +123,7 @@ class RecordReader:
         )
         if edited is None and not echoed:
             return False
-        record.dirty[route.links], link.synced = route.rules, arrival.origin.received
+        record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
         if self._flow.dry_run:
@@ -138,7 +138,7 @@ class RecordReader:
 
     def _link(self, work: Work, record: Record, snapshot: Snapshot, *, own: bool) -> Link:
         """A record that is deleted and inserted again within a page, as by a reload, is only updated."""
-        prefix, rules = self._route.links, self._route.rules
+        prefix, rules = self._route.link_prefix, self._route.rules
         link = work.link(record, prefix)
         if not snapshot[EXISTS]:
             if link.exists and not (rules.history or own):

@@ -32,7 +32,7 @@ class FieldReading(Struct, array_like=True):
 
 def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     """Yields between slices.  It can be repeated."""
-    rows, row_key, now = pipeline.state.rows, state.READINGS + state.digest(route.links), _readings(route.flow)
+    rows, row_key, now = pipeline.state.rows, state.READINGS + state.digest(route.link_prefix), _readings(route.flow)
     stored = rows.get(row_key)
     before = now if stored is None else {name: FieldReading(*row) for name, row in stored.items()}
     moved, retyped = set(), set()
@@ -47,9 +47,9 @@ def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
     while some := list(itertools.islice(keys, SLICE)):
         with pipeline.work() as work:
             for record in work.records(route.flow.entity, some):
-                if (link := work.link(record, route.links)) != Link():
+                if (link := work.link(record, route.link_prefix)) != Link():
                     _remap(link, record.key, route.mapper.fields, moved, retyped)
-                    record.dirty[route.links] = route.rules
+                    record.dirty[route.link_prefix] = route.rules
                     record.touch(None)
         yield
     rows.put(row_key, now)
@@ -65,7 +65,7 @@ def _keys(pipeline: Pipeline, route: Route, merged_prefix: str) -> Iterator[str]
     """Of all records that may have the flow's link: in their own row, or in one of the link's without a record."""
     bucket = pipeline.state.bucket
     yield from (key.removeprefix(merged_prefix) for key in bucket.keys(merged_prefix))
-    unmerged = (key.removeprefix(route.links) for key in bucket.keys(route.links))
+    unmerged = (key.removeprefix(route.link_prefix) for key in bucket.keys(route.link_prefix))
     yield from (key for key in unmerged if merged_prefix + key not in bucket)
 
 

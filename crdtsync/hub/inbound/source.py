@@ -60,8 +60,8 @@ class Source:
             self._poller.await_poll(self.workers["poll"], waiting)
 
     def _reader_of(self, flow: Flow) -> Route:
-        links = self._pipeline.routes[flow.name].links
-        return next(route for route in self._intake.routes if route.links == links and not route.flow.movements)
+        links = self._pipeline.routes[flow.name].link_prefix
+        return next(route for route in self._intake.routes if route.link_prefix == links and not route.flow.movements)
 
     # -- the jobs
 

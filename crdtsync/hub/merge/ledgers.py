@@ -54,7 +54,7 @@ class Ledgers:
     def _opening_level(self, work: Work, record: Record, name: str) -> Candidate | None:
         """Where no system counts, the first level that one reports is the opening count."""
         for route in self._routes:
-            if (level := work.link(record, route.links).known.get(name)) is not None:
+            if (level := work.link(record, route.link_prefix).known.get(name)) is not None:
                 return _undated(route.flow.system, route.flow.link, level)
         return None
 

@@ -51,10 +51,10 @@ class Merger:
         # where it could win against every later edit, it has to go.
         lasting = {name for name, spec in specs.items() if spec.merge not in ("lww", "manual", *ACCUMULATING)}
         self._links = [
-            _MergedLink(route.links, route.flow.system, route.flow.link, lasting - _read_fields(route, lasting))
+            _MergedLink(route.link_prefix, route.flow.system, route.flow.link, lasting - _read_fields(route, lasting))
             for route in routes
         ]
-        removed = [prefix for prefix in links if all(prefix != route.links for route in routes)]
+        removed = [prefix for prefix in links if all(prefix != route.link_prefix for route in routes)]
         self._links += [_MergedLink(prefix, links[prefix].system, links[prefix].name, lasting) for prefix in removed]
 
     def merge(self, work: Work, record: Record) -> None:
@@ -96,7 +96,7 @@ class Merger:
     def _note_remote_edits(self, record: Record) -> None:
         """Have all fields merged if another node has marked a link as edited."""
         for route in self._routes:
-            link, inputs = record.links[route.links], record.merged.inputs
+            link, inputs = record.links[route.link_prefix], record.merged.inputs
             if link.unmerged and link.unmerged != inputs.get(route.flow.link):
                 inputs[route.flow.link], record.merged_changed, record.edited = link.unmerged, True, None
                 record.cause.traces = [*link.traces, *record.cause.traces]

@@ -135,7 +135,7 @@ class Reconciler:
     def _states(self, side: Side, keys: list[str]) -> Iterator[tuple[str, Merged, Link]]:
         work = Work(self._store)
         for record in work.records(side.flow.entity, keys):
-            yield record.key, record.merged, work.link(record, side.route.links) if side.flow.inbound else Link()
+            yield record.key, record.merged, work.link(record, side.route.link_prefix) if side.flow.inbound else Link()
 
     # -- against the store
 

@@ -27,7 +27,9 @@ def side_of(route: Route, routes: list[Route]) -> Side:
     """`route` is an inbound flow, or an outbound flow whose records are not read."""
     if not route.flow.inbound:
         return Target(route, route)
-    writers = (other for other in routes if other.two_way and other.links == route.links and other.flow.outbound)
+    writers = (
+        other for other in routes if other.two_way and other.link_prefix == route.link_prefix and other.flow.outbound
+    )
     return Side(route, next((other for other in writers if not other.flow.dry_run), None))
 
 

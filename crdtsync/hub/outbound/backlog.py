@@ -110,7 +110,7 @@ class RowReader:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         flow, store = route.flow, pipeline.state
         self._pipeline, self._flow, self._two_way, name = pipeline, flow, route.two_way, consumer_name(route)
-        self._prefixes = [state.merged_prefix(flow.entity), *([route.links] if route.two_way else [])]
+        self._prefixes = [state.merged_prefix(flow.entity), *([route.link_prefix] if route.two_way else [])]
         prefix = state.entity_prefix(flow.entity) if route.two_way else state.merged_prefix(flow.entity)
         consumer = store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=flow.batch_size)
         self._follower = FlowFollower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from xxhash import xxh3_64_hexdigest
+
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
@@ -41,22 +43,22 @@ class OneWay:
         """`force` writes even what was delivered before.  It never asks for reads, so there is no `earlier` plan."""
         # Targets that compare versions or ids must not take a forced write for a repeat.
         extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
+        rows = self._rows.packed(state.merged_prefix(self._flow.entity), keys)
         builder = None if force or self._remembers else compiled_builder(self._mapper)
-        items = []
-        for key, row in zip(keys, self._rows.packed(state.merged_prefix(self._flow.entity), keys), strict=True):
-            id_prefix = f"{self._id}-{state.short_digest(key)}"
-            item = builder.whole_record(key, row, id_prefix) if builder else None
-            if item or (item := self._planned(key, read_published(row), id_prefix, extra, force)):
-                items.append(item)
-        return Plan(items)
+        built = builder.whole_records(keys, rows, self._id, xxh3_64_hexdigest) if builder else [None] * len(keys)
+        items = [
+            item or self._planned(key, read_published(row), extra, force)
+            for key, row, item in zip(keys, rows, built, strict=True)
+        ]
+        return Plan([item for item in items if item is not None])
 
-    def _planned(self, key: str, record: Published, id_prefix: str, extra: int, force: bool) -> Item | None:
+    def _planned(self, key: str, record: Published, extra: int, force: bool) -> Item | None:
         if not record.version:
             return None
         item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
         if item is not None:
             item.write.version += extra
-            item.write.id = f"{id_prefix}-{item.write.version:x}"
+            item.write.id = f"{self._id}-{state.short_digest(key)}-{item.write.version:x}"
         return item
 
     def _item(self, key: str, record: Published) -> Item | None:

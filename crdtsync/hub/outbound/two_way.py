@@ -43,7 +43,7 @@ class TwoWay:
             records.load(keys)
             for key in self._settled.plan(records, keys, plan.items):
                 record = records.record(key)
-                link = work.link(record, self._route.links)
+                link = work.link(record, self._route.link_prefix)
                 if intent := self._consider(plan, record, link, force, earlier):
                     wanted.append((record, link, intent))
             for record, link, intent in () if plan.refs or plan.catch_up else wanted:
@@ -112,7 +112,7 @@ class TwoWay:
         ref = None if intent.creates and not link.exists else link.ref
         item = item_for_intent(self._mapper, record.key, record.merged, intent, ref)
         if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):
-            record.dirty[self._route.links] = self._route.rules
+            record.dirty[self._route.link_prefix] = self._route.rules
         return item
 
     def sending(self, items: list[Item]) -> None:
@@ -126,7 +126,7 @@ class TwoWay:
         """The system may or may not have applied these."""
         with self._pipeline.work() as work:
             for record in work.records(self._flow.entity, [item.write.key for item in items]):
-                self._note_failed_attempt(record, work.link(record, self._route.links))
+                self._note_failed_attempt(record, work.link(record, self._route.link_prefix))
 
     def _note_failed_attempt(self, record: Record, link: Link) -> None:
         if link.intent is not None and not link.intent.failed:
@@ -149,7 +149,7 @@ class TwoWay:
         assert item.intent is not None
         route, event = self._route, result.event
         record = work.record(self._flow.entity, item.write.key)
-        link = work.link(record, route.links)
+        link = work.link(record, route.link_prefix)
         if result.status == "retry":
             self._store_link(record, link.unanswered(route.rules))
             return
@@ -165,7 +165,7 @@ class TwoWay:
             link.ref = event.ref
             note_aliases(work, route, record.key, event)
         if record.merged.erased:
-            record.links[route.links] = link.erased()
+            record.links[route.link_prefix] = link.erased()
 
     def _refused(self, record: Record, link: Link, intent: Intent, result: Result) -> Snapshot:
         """The values that are not sent again.  They must not hold up the record's other fields, such as stock."""
@@ -190,6 +190,6 @@ class TwoWay:
         return None if values is None else {**self._mapper.fields.seal(key, values), EXISTS: True}
 
     def _store_link(self, record: Record, edited: list[str]) -> None:
-        record.dirty[self._route.links] = self._route.rules
+        record.dirty[self._route.link_prefix] = self._route.rules
         if edited:
             record.touch(edited)

@@ -151,7 +151,7 @@ def _rules(pipeline: Pipeline, entity: str) -> str:
     """A digest of what merging depends on."""
     fields = msgspec.to_builtins(pipeline.config.entities[entity].fields, enc_hook=float)
     readers = [route for route in pipeline.routes.values() if route.flow.entity == entity and route.flow.inbound]
-    return state.digest(fields, [[route.links, route.fingerprint] for route in readers])
+    return state.digest(fields, [[route.link_prefix, route.fingerprint] for route in readers])
 
 
 def _remerge(pipeline: Pipeline) -> Iterator[bool]:

@@ -63,7 +63,7 @@ def publish(pipeline: Pipeline) -> None:
     flows = [
         {
             **_plain(msgspec.structs.replace(route.flow, options=None, fields={})),
-            "two_way": route.two_way, "links": route.links, "link": route.flow.link,
+            "two_way": route.two_way, "links": route.link_prefix, "link": route.flow.link,
             "consumer": consumer_name(route) if route.flow.outbound else "", "fingerprint": route.fingerprint,
         }
         for route in pipeline.routes.values()

@@ -61,8 +61,8 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
         record.rows |= {prefix + key: None for prefix in pipeline.links[entity]}
         for route in pipeline.routes.values():
             if route.flow.entity == entity and route.flow.inbound and not route.flow.movements:
-                link = work.link(record, route.links)
+                link = work.link(record, route.link_prefix)
                 link.known, link.pending = {EXISTS: True}, {}  # a system that has not reported the person may have them
-                record.links[route.links] = link.erased()
-                record.dirty[route.links] = route.rules
+                record.links[route.link_prefix] = link.erased()
+                record.dirty[route.link_prefix] = route.rules
     log.info("Erased a record of %s", entity)
