@@ -257,7 +257,7 @@ tests:
         exp_alerts: [{exp_labels: {severity: critical, system: erp}, exp_annotations: {summary: "No node runs the system erp.", action: "Start a hub on one of its nodes. A majority of them must be reachable.", runbook: "docs/guide/runbooks.md#crdtsynchubsystemnotrun"}}]
       - eval_time: 90m
         alertname: CrdtsyncHubFlowFails
-        exp_alerts: [{exp_labels: {severity: critical, flow: f, direction: in}, exp_annotations: {summary: "f (in) keeps failing.", action: "crdtsync hub status shows the error. The hub keeps trying, and loses nothing meanwhile.", runbook: "docs/guide/runbooks.md#crdtsynchubflowfails"}}]
+        exp_alerts: [{exp_labels: {severity: critical, flow: f, direction: in}, exp_annotations: {summary: "f (in) keeps failing.", action: "crdtsync hub status shows the error. The hub keeps trying. Fix a source before its own retention ends.", runbook: "docs/guide/runbooks.md#crdtsynchubflowfails"}}]
       - eval_time: 90m
         alertname: CrdtsyncHubFlowStale
         exp_alerts: [{exp_labels: {severity: warning, flow: f, direction: in}, exp_annotations: {summary: "f (in) has made no progress for 20m 0s.", action: "See whether it is paused or failing. Raise this threshold for flows with a longer schedule.", runbook: "docs/guide/runbooks.md#crdtsynchubflowstale"}}]
