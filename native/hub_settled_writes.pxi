@@ -50,7 +50,7 @@ cdef class SettledWriter:
         if self.builder is None:
             item = self.flow.item_for(key, self.records.rows[key], intent, None)
         else:
-            item = self.builder.for_intent(row, key, values, values.copy(), intent, None)
+            item = self.builder.for_intent(row, key, values, values, intent, None)
         if item is None:
             return True
         if link < 0:

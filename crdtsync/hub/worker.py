@@ -90,7 +90,7 @@ class Worker:
         """Backpressure: wait a bounded time for critical flows to work off their backlog."""
         deadline = time.monotonic() + 1
         while self.pipeline.behind and not self.stopping and time.monotonic() < deadline:
-            self.sleep(0.005)
+            self.sleep(0.001)
 
     def succeeded(self) -> None:
         if self.failures:
