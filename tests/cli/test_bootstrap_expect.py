@@ -86,7 +86,8 @@ def test_three_nodes_form_one_cluster_and_report_the_wait(site: Site) -> None:
     site.start(1)
     waiting.wait_for(r"Sees 2 of 3 expected nodes \(n1, n2\)")
     until(lambda: (site.status(2).get("bootstrap") or {}).get("seen") == ["n1", "n2"], PATIENCE)
-    assert "Waiting for 1 more" in call("status", "--node", site.directory(2)).out
+    # A peer is not counted for a moment while its link is being replaced.
+    until(lambda: "Waiting for 1 more" in call("status", "--node", site.directory(2)).out, PATIENCE)
     assert probe(waiting, "/livez")[0] == 200
     until(lambda: "Sees 2 of 3" in probe(waiting, "/readyz")[1], PATIENCE)
     assert probe(waiting, "/readyz")[0] == 503
