@@ -79,7 +79,7 @@ class Quarantine:
         )
 
     def _key(self, flow: Flow | None, event: Event) -> str:
-        """Of the event's record, if that can be told."""
+        """Return the key of the event's record, or "" if it has no valid key."""
         if flow is None or flow.movements:
             return ""
         try:
