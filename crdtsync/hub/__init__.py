@@ -17,10 +17,13 @@ if TYPE_CHECKING:
     from crdtsync.hub.config import load, parse
     from crdtsync.hub.connector import (
         IDLE_SECONDS,
+        Backlog,
         Connector,
         Event,
+        Gap,
         Page,
         Problem,
+        Range,
         Receipt,
         Request,
         Result,
@@ -36,7 +39,8 @@ if TYPE_CHECKING:
 _MODULES = {
     "config": ("load", "parse"),
     "connector": (
-        "IDLE_SECONDS", "Connector", "Event", "Page", "Problem", "Receipt", "Request", "Result", "Unavailable", "Write",
+        "IDLE_SECONDS", "Backlog", "Connector", "Event", "Gap", "Page", "Problem", "Range", "Receipt", "Request",
+        "Result", "Unavailable", "Write",
     ),
     "connector_faults": ("ConnectorBug",),
     "merge.policies": ("Candidate",),
@@ -46,9 +50,9 @@ _MODULES = {
 }  # fmt: skip
 
 __all__ = [
-    "IDLE_SECONDS", "Candidate", "Connector", "ConnectorBug", "Event", "Field", "Flow", "Hub", "HubConfig", "Page",
-    "Problem", "Receipt", "Request", "Result", "Seconds", "System", "Table", "Unavailable", "Write", "load", "parse",
-    "run",
+    "IDLE_SECONDS", "Backlog", "Candidate", "Connector", "ConnectorBug", "Event", "Field", "Flow", "Gap", "Hub",
+    "HubConfig", "Page", "Problem", "Range", "Receipt", "Request", "Result", "Seconds", "System", "Table",
+    "Unavailable", "Write", "load", "parse", "run",
 ]  # fmt: skip
 
 

@@ -3,14 +3,16 @@
 A connector translates and nothing else.  Deduplication, checkpoints, retries, the circuit breaker, rate limits, dead
 letters and metrics are the hub's.  A connector overrides the methods that its system can support:
 
-| method    | role                                                                              |
-|-----------|-----------------------------------------------------------------------------------|
-| `stream`  | follow a log or a queue without end                                               |
-| `poll`    | read what changed since the last pass; called every `poll_interval` and on demand |
-| `receive` | verify and translate a webhook                                                    |
-| `scan`    | read all records of a flow, for backfill and reconciliation                       |
-| `fetch`   | read single records again                                                         |
-| `write`   | apply a batch and report on each item                                             |
+| method       | role                                                                              |
+|--------------|-----------------------------------------------------------------------------------|
+| `stream`     | follow a log or a queue without end                                               |
+| `poll`       | read what changed since the last pass; called every `poll_interval` and on demand |
+| `receive`    | verify and translate a webhook                                                    |
+| `scan`       | read all records of a flow, for backfill and verification                         |
+| `read_range` | read a range of keys unless its checksum is known, which makes verification cheap |
+| `fetch`      | read single records again                                                         |
+| `write`      | apply a batch and report on each item                                             |
+| `epoch`      | tell when a target has lost its data                                              |
 
 Methods block.  The hub makes one instance for each of its threads, so a connector needs no locks.  After an exception
 it closes the instance, waits, makes a new one and resumes at the last stored position.  Every call to the system needs
@@ -23,7 +25,7 @@ has the checks of what a connector returns.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Literal
@@ -72,6 +74,30 @@ class Event:
 
 
 @dataclass(slots=True)
+class Gap:
+    """Records may have changed without an event.  The hub verifies their flows at once, or reports that it cannot.
+
+    `lost`: changes are missing from the log, as after a lost slot, a migration or a table that was replaced.
+    `emptied`: all rows were removed and a reload may follow, so the hub waits until the resource is quiet.
+    `restored`: the system has gone back to an earlier state.  What that has reverted or removed waits for a person.
+    The versions of later events, scans and writes must still be higher than all earlier ones.
+    """
+
+    reason: str  # a sentence for operators, which says what has happened
+    kind: Literal["lost", "emptied", "restored"] = "lost"
+    resource: str = ""  # empty: all of the system's
+
+
+@dataclass(slots=True)
+class Backlog:
+    """What waits inside a system, after the page that reports it.  Report a gap before a backlog that is past it."""
+
+    size: int
+    unit: str = "changes"  # such as "bytes" or "messages"
+    seconds: float | None = None  # every change older than this has been yielded.  None: known only if `size` is 0
+
+
+@dataclass(slots=True)
 class Page:
     """What `stream`, `poll` and `scan` yield: events, and the position at which to resume after them."""
 
@@ -79,6 +105,20 @@ class Page:
     position: Any = None  # stored atomically with the events' effects; None keeps the stored position
     total: int | None = None  # of a scan: roughly how many records it has in all
     rescan: bool = False  # changes were lost, so the hub backfills the system's flows again
+    gaps: Sequence[Gap] = ()  # stored with the position.  With these, `rescan` backfills only what cannot be verified
+    backlog: Backlog | None = None  # a stream that reports none is taken to have caught up when it yields an empty page
+    # By name, the flows that cannot be read now, with what to do about it.  The others go on.  None: as before.  Report
+    # a gap when a flow can be read again.
+    blocked: Mapping[str, str] | None = None
+
+
+@dataclass(slots=True)
+class Range:
+    """What `read_range` returns: the records after one key, up to and including another."""
+
+    end: Any  # the position of that key; None if the range goes on to the end
+    checksum: str  # of exactly these records and their columns, from the same read
+    events: list[Event] | None  # as a scan yields them; None if the checksum is the known one
 
 
 @dataclass(slots=True)
@@ -161,6 +201,10 @@ class Connector:
 
     coarse_versions: ClassVar[bool] = False  # two states of a record can share a version, as with whole seconds
     marks_own_writes: ClassVar[bool] = False  # `stream` reports the hub's writes too, in order and with `Event.own`
+    scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
+
+    # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.
+    stream_position: Callable[[], Any] = staticmethod(lambda: None)
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         """Must not connect; do that on first use.  Relative paths in the settings start at `folder`."""
@@ -185,11 +229,23 @@ class Connector:
         return getattr(type(self), method) is not getattr(Connector, method)
 
     def lists_records(self, flow: Flow) -> bool:
-        """Whether a record that `scan` does not return is absent from the system.  Only then is the flow reconciled.
+        """Whether a record that `scan` does not return is absent from the system.  Only then is the flow verified.
 
-        Override it where `scan` replays past events or sees only a part: `reconcile --fix` would delete the rest.
+        Override it where `scan` replays past events or sees only a part: the hub would delete the rest.  If that shows
+        only once connected, as when permissions hide rows, raise Unavailable in `scan`.
         """
         return self.can("scan")
+
+    def expires(self, flow: Flow) -> bool:
+        """Whether a target drops records by design, as a cache does.  Missing ones are then no drift.  May connect."""
+        return False
+
+    def epoch(self, flow: Flow) -> str:
+        """A text that changes when a target may have lost or replaced its data, which starts a verification.
+
+        The hub asks every few seconds, so it has to be cheap.  It must not change with ordinary writes.
+        """
+        raise NotImplementedError
 
     def stream(self, position: Any) -> Iterator[Page]:
         """Follow the changes of all inbound flows from a stored position, or None at the first start.
@@ -213,6 +269,14 @@ class Connector:
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         """All records of a flow's resource, in bounded memory, from a stored position or None."""
+        raise NotImplementedError
+
+    def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
+        """The records after one position and up to another, in any fixed order.  None stands for the start and the end.
+
+        If the checksum of all of them is `known`, return no events.  Otherwise return at most a page of them: a range
+        that is cut short ends at its last record.  Raise NotImplementedError to have the flow verified by `scan`.
+        """
         raise NotImplementedError
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from crdtsync import errors
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connector_faults import ConnectorBug, describe
 from crdtsync.hub.pipeline import Pipeline
@@ -61,7 +61,7 @@ class Worker:
     def connector(self) -> Connector:
         """This thread's instance, which is replaced after a failure."""
         if self._connector is None:
-            self._connector = new_connector(self.pipeline.config, self.system)
+            self._connector = connector_with_state(self.pipeline.config, self.system, self.pipeline.state)
         return self._connector
 
     @property

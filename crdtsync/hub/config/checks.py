@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
@@ -14,6 +15,7 @@ from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.mapping.validation import load_schema, threshold
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
+from crdtsync.hub.state import POSITIONS, State
 from crdtsync.hub.tracing.settings import destination
 
 Keys = tuple[str | int, ...]
@@ -27,6 +29,13 @@ def new_connector(config: HubConfig, system: str) -> Connector:
     """A new, unconnected instance of a system's connector."""
     spec = config.systems[system]
     return connector_class(spec.type)(spec, config.flows_of(system), config.folder)
+
+
+def connector_with_state(config: HubConfig, system: str, store: State) -> Connector:
+    """Like `new_connector`, for reading and writing records."""
+    connector = new_connector(config, system)
+    connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
+    return connector
 
 
 def keys_of(config: HubConfig, system: str, problem: Problem) -> Keys:

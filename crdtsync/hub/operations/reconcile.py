@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub import codec
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.links.link import Link
@@ -100,7 +100,7 @@ class Reconciler:
     def _connected(self, side: Side, outcome: Outcome) -> Iterator[Connector]:
         """A failure of the system ends the block, and goes into the outcome."""
         try:
-            with closing(new_connector(self._config, side.flow.system)) as connector:
+            with closing(connector_with_state(self._config, side.flow.system, self._store)) as connector:
                 yield connector
         except NotImplementedError as error:
             outcome.row["skipped"] = str(error) or f"{side.flow.system} cannot list its records for this flow."
