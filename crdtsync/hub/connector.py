@@ -130,6 +130,7 @@ class Request:
     headers: Mapping[str, str]  # names in lower case
     body: bytes
     query: Mapping[str, str] = field(default_factory=dict)
+    compressed: bytes = b""  # the body as it was sent, if the hub has unpacked it.  A signature may cover either
 
 
 @dataclass(slots=True)
@@ -201,6 +202,7 @@ class Connector:
 
     coarse_versions: ClassVar[bool] = False  # two states of a record can share a version, as with whole seconds
     marks_own_writes: ClassVar[bool] = False  # `stream` reports the hub's writes too, in order and with `Event.own`
+    counts_deliveries: ClassVar[bool] = False  # the system drops a message that `stream` takes and returns too often
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.

@@ -30,6 +30,9 @@ class PageReader:
     ) -> None:
         self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
         self.unstarted = set(methods)  # those that have not yielded a page yet
+        # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
+        # the page is stored, since every attempt would take and return messages until the system drops them.
+        self._unstored: Page | None = None
 
     def stream(self, worker: Worker) -> None:
         try:
@@ -42,13 +45,22 @@ class PageReader:
         """Apply the pages of a stream or a poll.  Returns whether they came to an end."""
         key = f"{state.POSITIONS}{self._system}/{method}"
         position = self._store.rows.get(key)
+        keeps_pages = method == "stream" and worker.connector.counts_deliveries
+        if keeps_pages and self._unstored is not None:
+            position = self._apply(method, self._unstored, key, position)
+            self._unstored = None
         pages: Iterator[Page] = getattr(worker.connector, method)(position)
         try:
             for page in pages:
                 if worker.stopping:
                     return False
                 check_page(page, method)
-                position = self._apply(method, page, key, position)
+                try:
+                    position = self._apply(method, page, key, position)
+                except Exception:
+                    if keeps_pages:
+                        self._unstored = page
+                    raise
                 worker.succeeded()
                 self.unstarted.discard(method)
                 if worker.paused:
