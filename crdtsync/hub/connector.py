@@ -63,7 +63,9 @@ class Event:
     # The system's own ids for the record.  The first is its identity: a record that appears with a new key under it
     # is deleted under the old key.  An event whose data has no key applies to all records seen under its first alias.
     aliases: Sequence[str] = ()
-    previous: dict[str, Any] | None = None  # the old key columns, if the change may have altered the key
+    # The old key columns, if the change may have altered the key.  Each is None for a new row whose key another row may
+    # still have, because keys are unique only at commit.
+    previous: dict[str, Any] | None = None
     correlation: str = ""  # default: `id`, or a new one
     type: str = ""  # the system's name for the event, for the event log
     erase: bool = False  # a request to forget the person: the hub erases the record everywhere
@@ -71,6 +73,7 @@ class Event:
     traceparent: str = ""  # the W3C trace context that came with the event, if any
     tracestate: str = ""
     transaction: str = ""  # the same for all events of one transaction of the system; the change log keeps it
+    replaces: bool = False  # with `previous`: no two rows ever share a key, so any other row that had this one is gone
 
 
 @dataclass(slots=True)

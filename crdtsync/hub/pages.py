@@ -57,6 +57,7 @@ class Reading(Struct, gc=False):
     filtered: bool = False  # the flow's `where` does not match
     error: Invalid | None = None  # why the event cannot be assigned to records
     values_error: Invalid | None = None  # why it has no `values`.  That counts only if one of its records takes it
+    is_new_row: bool = False  # it is not the row that has had its key so far
 
     def finding(self, outcome: Outcome, records: Iterable[str] = (), error: Invalid | None = None) -> Finding:
         return Finding(self.arrival, self.flow, outcome, list(records), error)

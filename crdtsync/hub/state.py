@@ -43,6 +43,7 @@ CLOSED_CONFLICTS = ROOT + "conflicts/"  # + id
 DEAD_LETTERS = ROOT + "dead/"  # + id
 DOCUMENTS = ROOT + "documents/"  # + digest of flow and document: the movements that an order has posted
 ALIASES = ROOT + "aliases/"  # + digest of flow and alias: {key: reference}
+OVERLAPS = ROOT + "overlaps/"  # + digest of link and key: about a key that several rows of the system have
 FORCED = ROOT + "forced/"  # + flow: how often an operator has had records delivered again
 UNNOTED = ROOT + "unnoted/"  # + flow: it has delivered records without a row under SENT
 SENT = ROOT + "sent/"  # + digest of flow/key: a digest of what a one-way flow delivered last

@@ -24,6 +24,7 @@ class Route:
     two_way: bool
     fingerprint: str  # of what the flow reads and writes.  When it changes, the flow is backfilled and delivered again
     reading: Mapper  # of the flow that reads the same link, if another one does
+    exact: bool  # the system has a log in which every change has a version of its own
 
 
 def compile_routes(config: HubConfig, cipher: Cipher | None) -> dict[str, Route]:
@@ -44,6 +45,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None) -> dict[str, Route]
             two_way=two_way,
             fingerprint=_fingerprint(config, flow, two_way),
             reading=Mapper(reader, fields[flow.entity]),
+            exact=connector.marks_own_writes and not history,
         )
     return routes
 

@@ -21,6 +21,10 @@ def note_aliases(work: Work, route: Route, key: str, event: Event) -> None:
             work.early[row] = dict([*list(refs.items())[-KEYS_MAX:], (key, event.ref)])
 
 
+def is_known(work: Work, route: Route, event: Event) -> bool:
+    return work.get(_row(route, event.aliases[0])) is not None
+
+
 def keys_under(work: Work, route: Route, event: Event) -> list[str]:
     """The keys that the system has under the event's first alias, except those that another record has taken over."""
     found = []

@@ -7,6 +7,7 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits import aliases
+from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
@@ -26,6 +27,7 @@ class RecordReader:
     def __init__(self, route: Route, validator: Validator) -> None:
         self._route, self._flow, self._validator = route, route.flow, validator
         self._fields = route.mapper.fields
+        self._overlaps = Overlaps(route)
         self.settled = SettledEdits(route, validator)
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
 
@@ -47,7 +49,12 @@ class RecordReader:
         if reading.values is None and not gone:
             return reading.finding("filtered")
         snapshots = [(record, self._snapshot(work, record, reading)) for record in records]
-        snapshots += [(work.record(self._flow.entity, key), {EXISTS: False}) for key in replaced_keys]
+        if not event.aliases and (reading.old_key or reading.is_new_row):
+            self._overlaps.arrive(work, records[0], reading)
+        left = [work.record(self._flow.entity, key) for key in replaced_keys]
+        if gone:
+            snapshots, left = [], records + left
+        snapshots += [(record, rest) for record in left if (rest := self._overlaps.leave(work, record, reading))]
         edited = [self._observe(work, record, snapshot, arrival) for record, snapshot in snapshots]
         return reading.finding(self._outcome(any(edited)), [record.name for record, _ in snapshots])
 
@@ -63,8 +70,11 @@ class RecordReader:
             return aliases.keys_under(work, self._route, event), []
         replaced = []
         if event.aliases:
+            is_known = aliases.is_known(work, self._route, event)
             aliases.note_aliases(work, self._route, key, event)
             replaced = [other for other in aliases.keys_under(work, self._route, event) if other != key]
+            if is_known:  # the old key may be another row's by now
+                return [key], replaced
         if reading.old_key:
             replaced.append(reading.old_key)
         return [key], replaced

@@ -30,7 +30,7 @@ def find_edits(readings: Sequence[Reading], readers: Mapping[str, Reader], work:
     findings = []
     for reading in readings:
         name = reading.flow.name
-        finding = shortcut.take(reading) if (shortcut := shortcuts.get(name)) else None
+        finding = shortcut.take(reading) if (shortcut := shortcuts.get(name)) and not reading.is_new_row else None
         findings.append(finding or _find(reading, readers[name], work))
     return findings
 

@@ -68,7 +68,7 @@ def _read(arrival: Arrival, mapper: Mapper) -> Reading:
             if not event.aliases or (mapper.sent_key(event.data) and not gone):
                 raise Invalid(f"The event has no key: `{flow.key}` is missing or empty.")
         elif event.previous and (old_key := mapper.key(event.previous)) != reading.key:
-            reading.old_key = old_key
+            reading.old_key, reading.is_new_row = old_key, old_key is None and mapper.sent_key(event.previous)
     except Invalid as error:
         reading.error = error
         return reading

@@ -7,6 +7,7 @@ import time
 from typing import Any
 
 from crdtsync.hub import state
+from crdtsync.hub.edits import overlaps
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.merge.publishing import publish
 from crdtsync.hub.pages import Invalid
@@ -59,6 +60,7 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
         work.entity(entity).changes += publish(record, None)
         record.merged.traces = [TraceMark(record.merged.version, trace)] if trace else []
         record.rows |= {prefix + key: None for prefix in pipeline.links[entity]}
+        record.rows |= {overlaps.rows_key(prefix, key): None for prefix in pipeline.links[entity]}
         for route in pipeline.routes.values():
             if route.flow.entity == entity and route.flow.inbound and not route.flow.movements:
                 link = work.link(record, route.link_prefix)

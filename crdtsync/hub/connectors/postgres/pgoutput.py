@@ -17,7 +17,7 @@ import msgspec
 from crdtsync.hub import compiled
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.rows import NUMBER_MAX, Source, version_at
+from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_MAX, Source, version_at
 
 EPOCH = 946_684_800  # PostgreSQL counts microseconds from 2000
 BEGIN, COMMIT, DELETE, INSERT, MESSAGE, RELATION, TRUNCATE, UPDATE = b"BCDIMRTU"
@@ -83,8 +83,8 @@ def _comparable(value: Any) -> Any:
 class _Transaction:
     id: str = ""
     time: float = 0
-    version: int = 0  # of its latest change
-    version_max: int = 0
+    version: Any = 0  # of its latest change: an int, or a Decimal after a KEY_CHANGE_STEP
+    version_max: Any = 0
     mark: _Mark | None = None
 
 
@@ -173,11 +173,13 @@ class Decoder:
         event = Event(source.resource, data, kind == DELETE, "", transaction.time)
         if transaction.version < transaction.version_max:
             transaction.version += 1
+        elif previous or source.unique_at_commit:
+            transaction.version = transaction.version_max = transaction.version + KEY_CHANGE_STEP
         else:
             event.current = True
         event.version, event.type, event.transaction = transaction.version, OPERATIONS[kind], transaction.id
         if previous:
-            event.previous = previous
+            event.previous, event.replaces = previous, source.always_unique
             if len(data) < len(layout.columns):
                 self.moved.append((source, event))
         if transaction.mark is not None and transaction.mark.table == oid:

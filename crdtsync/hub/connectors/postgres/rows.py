@@ -8,6 +8,7 @@ follows every earlier commit and precedes every later one.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from decimal import Decimal
 from typing import Any
 
 from crdtsync.hub import compiled
@@ -20,6 +21,8 @@ from crdtsync.hub.spec import Flow
 
 NUMBER_BITS = 12  # leaves 2 PiB of log within 63 bits
 NUMBER_MAX = (1 << NUMBER_BITS) - 1  # later changes share it, and are `current`, so that each overrides the last
+# A change of key among those adds this much, so that it is recognised when its transaction is read again.
+KEY_CHANGE_STEP = Decimal("1e-9")
 
 
 def version_at(lsn: int, offset: int) -> int:
@@ -38,11 +41,16 @@ class Source:
         self.outbox: Options | None = next((f.options for f in readers if f.options.mode == "outbox"), None)
         # A deletion reports only the replica identity.  If that is not the key, the hub finds the record by alias.
         self.alias = [] if self.outbox or set(self.keys) <= set(table.identity) else table.identity
-        self.plain = not (self.outbox or self.alias)
+        unique = [index for index in table.indexes if index.unique and set(index.columns) <= set(self.keys)]
+        self.always_unique = any(index.immediate for index in unique)
+        self.unique_at_commit = bool(unique) and not self.always_unique and not self.outbox
+        self.plain = not (self.outbox or self.alias or self.unique_at_commit)
 
     def complete(self, event: Event) -> Event:
         """Add what the row says about the event."""
         data = event.data
+        if self.unique_at_commit and event.type == "insert":
+            event.previous = dict.fromkeys(self.keys)
         if self.alias:
             event.ref = f"{self.resource}:{[str(data.get(name)) for name in self.alias]}"
             event.aliases = [event.ref]
