@@ -50,6 +50,7 @@ nav:
       - guide/import-export.md
       - guide/hub.md
       - guide/hub-operations.md
+      - guide/hub-history.md
       - guide/connectors.md
       - guide/console.md
       - guide/production.md

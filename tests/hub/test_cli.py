@@ -71,6 +71,25 @@ def test_a_conflict_is_listed_shown_resolved_and_explained(example):
     assert "Resolved by dana: typo" in example("why", "A-2").out
 
 
+def test_history_lists_a_change_and_undo_asks_and_reverts_it(example):
+    (title,) = example.sql("shop", "SELECT title FROM items WHERE sku = 'A-1'")
+    example.sql("erp", "UPDATE products SET name = 'Oops' || char(27) WHERE sku = 'A-1'")
+    until(lambda: example.sql("shop", "SELECT title FROM items WHERE sku = 'A-1'") != [title], 10)
+    change, creation = example.json("history", "A-1")
+    assert (change["fields"], creation["kind"]) == ([{"field": "title", "old": title[0], "new": "Oops\x1b"}], "create")
+    assert f'"{title[0]}"  "Oops\\u001b"' in example("history", "product:A-1", "--limit", "1").out
+    assert "Plan: 1 field reverted." in example("undo", change["id"], "--dry-run").out
+    assert "--yes" in example("undo", change["id"]).err  # it cannot ask
+    for arguments in (("--system", "erp"), ("--system", "", "--since", "1h"), ("--system", "erq", "--since", "1h")):
+        assert example("undo", *arguments, "--yes").code != 0
+    assert len(example.json("history", "A-1")) == 2
+    done = example("undo", change["id"], "--yes", "--by", "dana", "--reason", "A slip")
+    assert (done.code, "Done: 1 field reverted." in done.out) == (0, True)
+    until(lambda: example.sql("erp", "SELECT name FROM products WHERE sku = 'A-1'") == [title], 10)
+    assert "is by dana: A slip" in example("history", "A-1").err
+    assert "1 already undone" in example("undo", change["id"], "--yes").out
+
+
 def test_text_from_a_system_stays_text_in_every_form(example):
     key = "=cmd()\x1b[2J\n"
     example.sql("erp", "INSERT INTO products VALUES (?, 'Bad', 'n/a', '')", key)

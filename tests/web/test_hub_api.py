@@ -139,6 +139,41 @@ def test_actions_need_the_permission_and_are_audited_in_the_callers_name(world, 
     assert "private" not in log.text and '"12.50"' not in log.text
 
 
+def test_history_has_stable_pages_and_undo_needs_the_permission_and_is_audited(world, api):
+    def rename(name):
+        world.systems["erp"].put("A", name=name)
+        until(lambda: world.systems["shop"].get("A", "title") == name)
+
+    for name in ("Pot", "Secret pan"):
+        rename(name)
+    viewer, dana = token_for(world.node, "vic", "hub-viewer"), token_for(world.node, "dana", "hub-operator", "auditor")
+    api.headers["Authorization"] = f"Bearer {token_for(world.node, 'rae', 'reader')}"
+    assert {api.get(f"hub/{path}").status_code for path in ("history", "undo?change=x", "undo/x")} == {403}
+    api.headers["Authorization"] = f"Bearer {viewer}"
+    page = ok(api.get("hub/history", params={"key": "product:A", "field": "title", "limit": 1}))
+    (change,) = page["items"]
+    assert (change["fields"], page["total"]) == ([{"field": "title", "old": "Pot", "new": "Secret pan"}], 3)
+    plan = ok(api.get("hub/undo", params={"change": change["id"]}))
+    assert [(step["old"], step["new"]) for step in plan["steps"]] == [("Secret pan", "Pot")]
+    body = {"change": change["id"], "as_of": plan["as_of"], "reason": "A private remark"}
+    assert api.post("hub/undo", json=body).status_code == 403
+
+    api.headers["Authorization"] = f"Bearer {dana}"
+    for wrong, status in (({}, 409), ({"change": "none"}, 404), ({"since": "now"}, 400), (body | {"by": "x"}, 400)):
+        assert api.post("hub/undo", json=wrong).status_code == status, wrong
+    done = ok(api.post("hub/undo?wait=30", json=body))["undo"]
+    assert (done["status"], done["by"], done["fields"]) == ("done", "dana", 1)
+    assert ok(api.get(f"hub/undo/{done['id']}")) == done
+    until(lambda: world.systems["erp"].get("A", "name") == "Pot")
+    assert ok(api.post("hub/undo", json=body))["undo"] is None
+    older = items(api, "history", key="A", field="title", cursor=page["cursor"])
+    assert [row["fields"][0]["new"] for row in older] == ["Pot", "Kettle"]
+    until(lambda: done["id"] in api.get("audit").text)
+    log = api.get("audit", params={"user": "dana", "action": "hub.undo"})
+    assert done["id"] in [row["target"] for row in ok(log)["records"]]
+    assert "private" not in log.text and "Secret" not in log.text
+
+
 def test_personal_data_is_masked_and_a_new_value_is_encrypted(world, api):
     world.systems["crm"].put("7", email="ada@example.org")
     first(lambda: views.sync_state(world.store, key="7"))
@@ -151,7 +186,7 @@ def test_personal_data_is_masked_and_a_new_value_is_encrypted(world, api):
         assert "personal data" in without_key.post(resolve, json=body).json()["error"]["message"]
     assert ok(api.post(resolve, json=body))["value"] == "***"
     until(lambda: world.systems["crm"].get("7", "email") == "new@example.org")
-    for path in ("conflicts", "dead-letters", "events", "sync-state", "why/customer:7"):
+    for path in ("conflicts", "dead-letters", "events", "sync-state", "why/customer:7", "history?key=7"):
         text = str(ok(api.get(f"hub/{path}")))
         assert "customer" in text and "example.org" not in text and "pii:" not in text
 

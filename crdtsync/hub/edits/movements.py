@@ -138,20 +138,21 @@ class MovementReader:
             if (amount := document.amounts.get((key, id), 0)) != line.amount:
                 record = work.record(self._flow.entity, key)
                 lines[key, id] = self._revised(work, record, line, amount, arrival.time)
-                revised.append((record, lines[key, id]))
-        for record, line in revised:  # only now, since any line may be refused
+                revised.append((record, lines[key, id], amount - line.amount))
+        for record, line, difference in revised:  # only now, since any line may be refused
             if record.merged.exists or not record.merged.version:  # not if it was deleted
                 id = state.digest(row_key, line.id, line.revision)[:24]
                 post = Post(record.name, self._spec.field, id, line.amount - line.amount_before, line.time)
                 work.posts.setdefault(row_key, []).append(post)
                 record.touch(())
                 record.caused_by(arrival, self._flow.system)
+                record.note_movement(self._spec.field, difference, line.time)
         version, current = arrival.version, arrival.event.current
         if posted is None or revised or (version, current) != (posted.version, posted.current):
             # Without `at`, only this row shows that a document is an old one, so it is kept for ever.
             changed_at = time.time() if self._spec.at else math.inf
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values()))
-        return list(dict.fromkeys(record.name for record, _ in revised))
+        return list(dict.fromkeys(record.name for record, _, _ in revised))
 
     def _revised(self, work: Work, record: Record, line: PostedLine, amount: int, when: float) -> PostedLine:
         was_posted = bool(line.amount or line.revision)

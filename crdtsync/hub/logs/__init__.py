@@ -4,6 +4,7 @@
 |----------------|-----------------------------------------------------------------------|
 | `change_log`   | every change of a record, with old and new values                     |
 | `cursors`      | how far each one-way flow has delivered the change log                |
+| `undo_log`     | who has asked for each undo, its steps, and what came of them         |
 | `event_log`    | the events that were received, and the ids by which repeats are known |
 | `dead_letters` | quarantined events and failed deliveries                              |
 | `queues`       | each system's inbox, and operators' requests                          |

@@ -9,9 +9,11 @@ page, and notices if retention has removed it.
 from __future__ import annotations
 
 import heapq
+import itertools
+import re
 import time
-from collections.abc import Iterator, Sequence
-from typing import Any, Literal
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Literal, NamedTuple
 
 import zstandard
 from msgspec import Struct
@@ -23,6 +25,8 @@ from crdtsync.hub.state import ROW_BYTES_MAX, State
 
 ROW_OVERHEAD = 200  # bytes that the store needs for a row beside its value, roughly
 COMPRESSION_LEVEL = 1
+STARTS = state.ROOT + "changes-from/"  # + entity: changes that were committed up to this time may be missing
+CHANGE_ID = re.compile(r"([0-9a-f]{6})-([0-9]{1,14})")  # a digest of its segment, and its number there
 
 ChangeKind = Literal["create", "update", "delete", "erase"]
 
@@ -34,7 +38,17 @@ class ChangedRecord(Struct, array_like=True, gc=False):
     version: int  # of the record after the change
 
 
-class Change(ChangedRecord, gc=False):
+class Movement(Struct, array_like=True, gc=False):
+    """How a change has moved a ledger.  The published levels do not show that, since they stop at the field's `min`."""
+
+    field: str
+    amount: int
+    counted_at: float  # the time of the ledger's latest count
+    is_count: bool = False
+    reverses: str = ""  # the id of the change that it undoes
+
+
+class Change(ChangedRecord, gc=False, omit_defaults=True):
     """What one system changed in one record.  It is stored as a list of its fields, so only append."""
 
     kind: ChangeKind
@@ -45,6 +59,16 @@ class Change(ChangedRecord, gc=False):
     # The changed fields, with personal data sealed.  None: they were erased, too large, or logged at format 1.
     old: dict[str, Any] | None
     new: dict[str, Any] | None
+    movement: Movement | None = None  # such a change has no other field
+
+
+class Entry(NamedTuple):
+    """A change with its place in the log."""
+
+    id: str
+    entity: str
+    committed: float
+    change: Change
 
 
 class PackedChange(Struct, gc=False):
@@ -96,12 +120,28 @@ def _page_key(entity: str, segment: str, number: int) -> str:
     return f"{state.CHANGES}{entity}/{segment}/{number:012x}"
 
 
+def _segment_tag(entity: str, segment: str) -> str:
+    return state.short_digest(f"{entity}/{segment}")[:6]
+
+
+def _entries(key: str, page: LogPage, changes: list[Change]) -> Iterator[Entry]:
+    """`key` is that of the page's row."""
+    entity, segment, first = key.removeprefix(state.CHANGES).split("/")
+    tag = _segment_tag(entity, segment)
+    for number, change in enumerate(changes, int(first, 16)):
+        yield Entry(f"{tag}-{number}", entity, page.committed, change)
+
+
+def _erased(change: Change) -> Change:
+    return replace(change, old=None, new=None, movement=None)
+
+
 def _compress(changes: Sequence[bytes]) -> bytes:
     return zstandard.compress(codec.pack_list(changes), COMPRESSION_LEVEL)
 
 
 def _without_values(change: bytes) -> bytes:
-    return codec.pack(replace(_decode_change(change), old=None, new=None))
+    return codec.pack(_erased(_decode_change(change)))
 
 
 def _fitting(changes: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
@@ -139,9 +179,38 @@ class ChangeLog:
 
     def changes(self, entity: str) -> Iterator[Change]:
         """All that the log has of an entity, in the order of their commits."""
+        return (entry.change for entry in self.entries(entity))
+
+    def entries(self, entity: str, *, since: float = 0, mentioning: Iterable[str] = ()) -> Iterator[Entry]:
+        """In the order of their commits, from the commit time `since` on.
+
+        With `mentioning`, pages in which none of these texts occurs, as a key or otherwise, are left out.
+        """
+        wanted = [codec.pack(text) for text in mentioning]
         segments = [self._places(entity, segment) for segment in self.ends(entity)]
         for place in heapq.merge(*segments, key=lambda place: place.page.committed):
-            yield from place.page.changes()
+            if place.page.committed >= since:
+                packed = zstandard.decompress(place.page.compressed)
+                if not wanted or any(text in packed for text in wanted):  # much quicker than decoding the page
+                    yield from _entries(place.key, place.page, _decode_changes(packed))
+
+    def entry(self, id: str) -> Entry | None:
+        """The change with this id, unless there is none or it was removed."""
+        if (parts := CHANGE_ID.fullmatch(id)) is None:
+            return None
+        for entity, segment, _ in self.segments():
+            if _segment_tag(entity, segment) == parts[1]:
+                last = _page_key(entity, segment, int(parts[2]))
+                keys = self._bucket.keys(f"{state.CHANGES}{entity}/{segment}/")
+                key = max(itertools.takewhile(last.__ge__, keys), default=None)
+                if key is not None and (packed := self._bucket.lwwregister(key).value) is not None:
+                    page = _decode_page(packed)
+                    return next((entry for entry in _entries(key, page, page.changes()) if entry.id == id), None)
+        return None
+
+    def start(self, entity: str) -> float:
+        """The commit time after which the log has every change of an entity; 0 if it has never lost one."""
+        return float(self._store.rows.get(STARTS + entity, 0))
 
     def _places(self, entity: str, segment: str) -> Iterator[_Place]:
         for item in self._bucket.items(f"{state.CHANGES}{entity}/{segment}/"):
@@ -175,7 +244,7 @@ class ChangeLog:
             if packed_key not in zstandard.decompress(page.compressed):  # much quicker than decoding the page
                 continue
             changes = page.changes()
-            kept = [replace(change, old=None, new=None) if change.key == key else change for change in changes]
+            kept = [_erased(change) if change.key == key else change for change in changes]
             if kept != changes:
                 self._store.rows.put(item.key, replace(page, compressed=_compress(list(map(codec.pack, kept)))))
 
@@ -201,6 +270,19 @@ class ChangeLog:
                 return
             size -= place.size
             yield place.key
+
+    def remove(self, keys: list[str]) -> None:
+        """Remove pages that have expired, and note how far back the log reaches without them."""
+        last_pages = {key.removeprefix(state.CHANGES).partition("/")[0]: key for key in keys}
+        for entity, key in last_pages.items():
+            if (packed := self._bucket.lwwregister(key).value) is not None:
+                self._store.rows.put(STARTS + entity, max(self.start(entity), _decode_page(packed).committed))
+        self._store.rows.delete_all(keys)
+
+    def start_anew(self, entities: Iterable[str]) -> None:
+        """Note that earlier changes are missing, as are those from before the state had format 2."""
+        for entity in entities:
+            self._store.rows.put(STARTS + entity, time.time())
 
     def drop_if_empty(self, entity: str, segment: str, end: SegmentEnd) -> None:
         """Forget a segment whose pages are all removed, if it still ends where its readers are."""

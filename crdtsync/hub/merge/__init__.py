@@ -9,6 +9,6 @@ One node at a time merges, so nodes never fight over a field.
 | `policies`      | which of them wins                                                   |
 | `conflicts`     | the conflict log, and the conflicts that wait for a person           |
 | `service_edits` | finds the edits that services have made through the store's API      |
-| `ledgers`       | counts and levels of stock                                           |
+| `ledgers`       | counts, movements and levels                                         |
 | `publishing`    | gives a changed record a version, and its entries in the change log  |
 """

@@ -75,6 +75,11 @@ class Conflicts:
         if record.merged.open_conflict(name):
             record.merged.conflicts[name].kind, record.merged_changed = "", True
 
+    def negative_level(self, record: Record, name: str) -> int | None:
+        """The level of a ledger that is below its `min`, as of its last merge."""
+        row = self._open_row(record, name)
+        return row["sides"][0]["value"] if row and row["kind"] == "negative" else None
+
     def _open_row(self, record: Record, name: str) -> dict[str, Any] | None:
         if not record.merged.open_conflict(name):
             return None

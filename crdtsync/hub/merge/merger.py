@@ -12,9 +12,9 @@ from crdtsync.hub.mapping.validation import threshold
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
-from crdtsync.hub.merge.ledgers import Ledgers
+from crdtsync.hub.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain
-from crdtsync.hub.merge.publishing import publish
+from crdtsync.hub.merge.publishing import Earlier, publish
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable
 from crdtsync.hub.records.merged import Decision, Winner
 from crdtsync.hub.records.record import Record
@@ -64,7 +64,8 @@ class Merger:
         if merged.erased:
             record.delete = bool(stored)
             return
-        before, existed = dict(merged.values), merged.exists
+        before, existed, winners = dict(merged.values), merged.exists, merged.winners
+        levels: list[LevelChange] = []
         editors = self._editors(work, record)
         if stored != before:
             stored = comparable(stored)
@@ -75,14 +76,22 @@ class Merger:
         if merged.exists:
             self._merge_fields(record, editors, record.edited if existed else None)
             for name in self.fields.ledgers:
-                self._ledgers.merge(work, record, name, candidates_of(merged, editors, name), stored.get(name, UNKNOWN))
+                counts = candidates_of(merged, editors, name)
+                levels += self._ledgers.merge(work, record, name, counts, stored.get(name, UNKNOWN))
             record.updates |= self._map_updates(record, stored)
         else:
             record.delete = existed or not stored.keys() <= self.fields.ledgers
         if merged.mirrored and record.dirty.keys() >= record.links.keys():  # its link is stored in full now
             merged.mirrored, record.merged_changed = None, True
-        if merged.values != before or merged.exists != existed:
-            records.changes += publish(record, before if existed else None, self.fields.ledgers)
+        if merged.values != before or merged.exists != existed or levels:
+            earlier = Earlier(before, () if merged.exists else self._overwritable(record, winners))
+            records.changes += publish(record, earlier if existed else None, levels)
+
+    def _overwritable(self, record: Record, winners: dict[str, Winner]) -> set[str]:
+        """The fields in which an edit by the system of the record's last event would simply have won."""
+        policies = {name: self._policies.field(name).merge for name in winners}
+        own = {name for name, winner in winners.items() if winner.system == record.cause.system}
+        return {name for name, policy in policies.items() if policy == "lww" or (policy == "rank" and name in own)}
 
     def _editors(self, work: Work, record: Record) -> list[Editor]:
         editors = []
@@ -127,7 +136,7 @@ class Merger:
         """Merge these fields, or all."""
         merged, active = record.merged, [editor for editor in editors if editor.edits]
         if names is None:
-            names = {name for editor in active for name in editor.edits}
+            names = {name for editor in active for name in editor.edits} | merged.decisions.keys()
         undisputed = len(active) == 1 and merged.deleted_at == NEVER and not (merged.conflicts or merged.decisions)
         for name in names - {EXISTS} - self.fields.ledgers:
             if undisputed and name in active[0].edits and name not in self._computed:
@@ -203,24 +212,34 @@ class Merger:
 
     def resolve(self, work: Work, record: Record, name: str, value: Any, by: str, reason: str) -> None:
         """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
+        record.cause.time = self.overrule(work, record, name, value, time.time())
+        record.cause.system = RESOLUTION
+        self._conflicts.close(record, name, "resolved", value, by=by, reason=reason)
+
+    def overrule(self, work: Work, record: Record, name: str, value: Any, at: float) -> float:
+        """Give a field, or EXISTS, a person's value in place of all edits so far, whatever its policy.
+
+        The decision is dated `at`, or just after the edits that it replaces.  Returns that time.
+        """
         merged, spec = record.merged, self._policies.field(name)
         editors = self._editors(work, record)
         candidates = candidates_of(merged, editors, name)
-        now = max([time.time(), *(one.time + TICK for one in candidates)])
+        at = max([at, merged.deleted_at + TICK, *(one.time + TICK for one in candidates)])
         if spec.merge == "ledger":
-            work.state.bucket.map(record.name).ledger(name).count(value, at=now)
-            merged.winners[name] = Winner(RESOLUTION, now)
+            self._ledgers.count(work, record, name, value, at)
         elif spec.merge in ACCUMULATING:
-            proposed = self._policies.choose(name, candidates).value
-            merged.store_edits[name] = next_edit(spec.merge, merged.store_edits.get(name), proposed, value, now, now)
+            proposed = self._policies.choose(name, candidates).value if candidates else None
+            merged.store_edits[name] = next_edit(spec.merge, merged.store_edits.get(name), proposed, value, at, at)
         else:
-            ranked = (system for system in spec.order if any(one.system == system for one in candidates))
+            # After a deletion no edit counts any more, so the value gets the rank of the systems that had the record.
+            systems = {one.system for one in candidates} or {editor.system for editor in editors if editor.edits}
+            rank = next((system for system in spec.order if system in systems), RESOLUTION)
             replaced = {editor.link: editor.edits[name].time for editor in editors if name in editor.edits}
-            merged.decisions[name] = Decision(Edit(now, value, None, now), next(ranked, RESOLUTION), replaced)
-        self._conflicts.close(record, name, "resolved", value, by=by, reason=reason)
-        record.cause.time, record.cause.system = now, RESOLUTION
+            merged.decisions[name] = Decision(Edit(at, value, None, at), rank, replaced)
+        record.merged_changed = True
         record.cause.resolved.append(name)
         record.touch([name])
+        return at
 
 
 def _read_fields(route: Route, names: set[str]) -> set[str]:

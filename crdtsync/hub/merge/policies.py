@@ -10,6 +10,7 @@ from crdtsync.hub.links.edit import INITIAL, ordered, total
 from crdtsync.hub.spec import Field
 
 RESOLUTION = "resolution"  # the link of a person's choice
+UNDO = "undo"  # in the change log, the system of the changes that an undo makes
 
 
 class Candidate(NamedTuple):

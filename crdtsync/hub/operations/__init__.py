@@ -18,9 +18,35 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.hub.operations.errors import NotFound, Rejected
 
 if TYPE_CHECKING:
-    from crdtsync.hub.operations import actions, activity, description, letters, report, status, views, why
+    from crdtsync.hub.operations import (
+        actions,
+        activity,
+        description,
+        history,
+        letters,
+        report,
+        selection,
+        status,
+        undo,
+        views,
+        why,
+    )
 
-__all__ = ["NotFound", "Rejected", "actions", "activity", "description", "letters", "report", "status", "views", "why"]
+__all__ = [
+    "NotFound",
+    "Rejected",
+    "actions",
+    "activity",
+    "description",
+    "history",
+    "letters",
+    "report",
+    "selection",
+    "status",
+    "undo",
+    "views",
+    "why",
+]
 
 
 def __getattr__(name: str) -> Any:

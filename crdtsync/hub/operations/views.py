@@ -44,12 +44,19 @@ def source_events(
                 continue
             if record and not any(record in (name, name.partition(":")[2]) for name in entry.records):
                 continue
-            payload = codec.unpack(entry.payload) if isinstance(entry.payload, bytes) else entry.payload
+            payload = _event_payload(entry.payload)
             yield {
                 "id": entry.id, "system": source, "type": entry.type, "time": instant(entry.time),
                 "received": instant(received), "status": entry.status, "records": entry.records,
                 "checksum": entry.checksum, "correlation": entry.correlation, "payload": shown(payload),
             }  # fmt: skip
+
+
+def _event_payload(stored: Any) -> Any:
+    try:
+        return codec.unpack(stored) if isinstance(stored, bytes) else stored
+    except (ValueError, TypeError, OverflowError):
+        return "(it cannot be shown)"
 
 
 def sync_state(store: State, *, entity: str = "", key: str = "", system: str = "", status: str = "") -> Iterator[Row]:
@@ -166,11 +173,11 @@ def dead_letters(
     """Quarantined events and failed deliveries, oldest first."""
     hub = describe(store)
     found = [
-        (row["time"], _letter(hub, row))
+        row
         for _, row in store.rows.items(state.DEAD_LETTERS)
         if row["time"] >= since and _matches(row, system=system, flow=flow, kind=kind, entity=entity, key=key)
     ]
-    return (row for _, row in sorted(found, key=lambda pair: pair[0]))
+    return (_letter(hub, row) for row in sorted(found, key=lambda row: row["time"]))
 
 
 def stored_letter(store: State, id: str) -> Row:

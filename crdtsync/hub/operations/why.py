@@ -29,7 +29,7 @@ def why(store: State, name: str) -> Row:
     """
     hub = describe(store)
     work = Work(store)
-    record = _locate(work, hub, name)
+    record = locate(work, hub, name)
     entity, key, merged = record.entity, record.key, record.merged
     links = {flow.links: LinkInfo(flow.system, flow.link, merged=True) for flow in hub.readers(entity)}
     links |= store.links(entity)  # the edits of removed flows still count
@@ -56,7 +56,8 @@ def why(store: State, name: str) -> Row:
     }  # fmt: skip
 
 
-def _locate(work: Work, hub: Description, name: str) -> Record:
+def locate(work: Work, hub: Description, name: str) -> Record:
+    """The record `entity:key`, or the only one with this key.  Raises NotFound or Rejected."""
     store, (prefix, _, rest) = work.state, name.partition(":")
     places = [(prefix, rest)] if prefix in hub.entities and rest else [(entity, name) for entity in hub.entities]
     records = [work.record(entity, key) for entity, key in places if is_key(key)]
@@ -113,7 +114,7 @@ def _resolution(store: State, merged: Merged, name: str) -> Row | None:
     if source != RESOLUTION or name not in merged.conflicts:
         return None
     row: Row | None = store.rows.get(state.CLOSED_CONFLICTS + merged.conflicts[name].id)
-    return row if row and row["status"] == "resolved" else None
+    return row if row and row["status"] == "resolved" and row["value"] == merged.values.get(name) else None
 
 
 def _overruled(conflict: Row, spec: Field) -> list[Row]:

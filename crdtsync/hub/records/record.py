@@ -15,6 +15,32 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.tracing.context import HISTORY_MAX
 
 
+class Source(Struct, gc=False):
+    """Where a change in the change log is from."""
+
+    system: str
+    time: float  # 0 if that is not known
+    transaction: str = ""
+    correlation: str = ""
+
+
+class EventEdits(Struct, gc=False):
+    """What a record's system had edited on this page, after one of its events."""
+
+    source: Source
+    values: dict[str, Any]
+
+
+class PostedMovement(Struct, gc=False):
+    """A movement that this unit of work posts to one of the record's ledgers."""
+
+    source: Source
+    field: str
+    amount: int
+    at: float  # its time in the ledger.  A later count has superseded it
+    reverses: str = ""  # the id of the change that it undoes
+
+
 class Cause(Struct):
     """What led to a merge."""
 
@@ -25,6 +51,14 @@ class Cause(Struct):
     traces: list[str] = []  # the contexts of the traced events
     stored_at: float = 0  # when a service last wrote to the map, if that is known
     resolved: list[str] = []  # fields that a person has just decided
+    # A record is merged once for a page.  These give each event and each movement its own entry in the change log.
+    events: list[EventEdits] = []
+    movements: list[PostedMovement] = []
+    levels: dict[str, int] = {}  # of the ledgers that a person has just counted, before that
+
+    @property
+    def source(self) -> Source:
+        return Source(self.system, self.time, self.transaction, self.correlation)
 
 
 class Record(Struct):
@@ -59,6 +93,14 @@ class Record(Struct):
         cause.correlation, cause.system, cause.transaction = arrival.correlation, system, arrival.event.transaction
         if arrival.trace and arrival.trace not in cause.traces:
             cause.traces = [*cause.traces, arrival.trace][-HISTORY_MAX:]
+        if self.edited:
+            links = [self.links[prefix].edits for prefix in self.dirty]
+            values = {name: edits[name].value for edits in links for name in self.edited if name in edits}
+            cause.events.append(EventEdits(cause.source, values))
+
+    def note_movement(self, field: str, amount: int, at: float, reverses: str = "") -> None:
+        """Attribute a change of a ledger's level to the present cause."""
+        self.cause.movements.append(PostedMovement(self.cause.source, field, amount, at, reverses))
 
     def touch(self, fields: Iterable[str] | None) -> None:
         """Have these fields merged, or all."""

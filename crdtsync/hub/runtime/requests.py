@@ -13,6 +13,7 @@ from crdtsync.hub.merge.publishing import publish
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.runtime import undoing
 from crdtsync.hub.tracing.context import TraceMark
 
 log = logging.getLogger("crdtsync.hub")
@@ -20,7 +21,9 @@ log = logging.getLogger("crdtsync.hub")
 
 def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
     """`request` is an entry of the queue `merge`.  Hold the pipeline's lock."""
-    if "resolve" in request:
+    if "undo" in request:
+        undoing.carry_out(pipeline, request)
+    elif "resolve" in request:
         resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"])
     elif request["entity"] in pipeline.mergers:
         erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))

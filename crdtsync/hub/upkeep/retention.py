@@ -10,7 +10,7 @@ from typing import Any
 
 from crdtsync.hub import state
 from crdtsync.hub.edits.movements import Posted
-from crdtsync.hub.logs import cursors, metrics
+from crdtsync.hub.logs import cursors, metrics, undo_log
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_merged
@@ -32,6 +32,7 @@ class Retainer:
         self._intervals: dict[Callable[[Worker], None], float] = {
             self._events: min(keep.events / 10, 60),
             self._changes: min(keep.changes / 10, 5),
+            self._undos: min(keep.changes / 10, 3600),
             self._metrics: min(keep.metrics / 10, 3600),
             self._conflicts: min(keep.conflicts / 10, 3600),
             self._movements: min(keep.movements / 10, 6 * 3600),
@@ -55,7 +56,7 @@ class Retainer:
         change_log = self._pipeline.change_log
         for keys in chunks(change_log.expired(time.time() - self._keep.changes, self._keep.changes_bytes_max), SLICE):
             with self._pipeline.lock:  # an erasure must not write a removed page back
-                self._store.rows.delete_all(keys)
+                change_log.remove(keys)
             if worker.stopping:
                 return
         self._segments()
@@ -69,6 +70,10 @@ class Retainer:
             if not unread and entity not in without_cursor:
                 with self._pipeline.lock:
                     change_log.drop_if_empty(entity, segment, end)
+
+    def _undos(self, worker: Worker) -> None:
+        for prefix in (undo_log.REQUESTS, undo_log.OUTCOMES):
+            self._expire(worker, prefix, undo_log.time_of, time.time() - self._keep.changes)
 
     def _metrics(self, worker: Worker) -> None:
         logs, cutoff = self._store.logs, time.time() - self._keep.metrics - 60

@@ -6,7 +6,7 @@ from functools import cache
 from typing import Any
 
 from crdtsync.web import openapi
-from crdtsync.web.api import access, changes, cluster, hub, reads, writes
+from crdtsync.web.api import access, changes, cluster, hub, hub_history, reads, writes
 from crdtsync.web.context import Call
 from crdtsync.web.routing import PUBLIC, Routes
 
@@ -24,4 +24,13 @@ def _document() -> dict[str, Any]:
     return openapi.document(ROUTES)
 
 
-ROUTES = (*routes, *reads.routes, *writes.routes, *changes.routes, *cluster.routes, *access.routes, *hub.routes)
+ROUTES = (
+    *routes,
+    *reads.routes,
+    *writes.routes,
+    *changes.routes,
+    *cluster.routes,
+    *access.routes,
+    *hub.routes,
+    *hub_history.routes,
+)

@@ -61,7 +61,7 @@ class Erasure(Struct, forbid_unknown_fields=True):
 
 
 @contextmanager
-def _hub(call: Call, bucket: str) -> Iterator[State]:
+def hub_state(call: Call, bucket: str) -> Iterator[State]:
     """Yield the hub's state, and turn the errors of operations into HTTP errors."""
     try:
         if bucket and bucket not in call.node.buckets():
@@ -99,35 +99,35 @@ def hub_list(call: Call) -> dict[str, list[Row]]:
 @routes.get("/hub/status", VIEW_HUB)
 def hub_status(call: Call, bucket: Bucket = "") -> Row:
     """Get the hub's health, with its nodes, systems and flows."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return operations.status.status(store)
 
 
 @routes.get("/hub/flows", VIEW_HUB)
 def hub_flows(call: Call, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "") -> Page:
     """List the state, lag, freshness and backfill of each flow and direction."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return _page(operations.status.status(store)["flows"], cursor, limit)
 
 
 @routes.post("/hub/flows/{name}/pause", OPERATE_HUB)
 def hub_pause(call: Call, name: str, bucket: Bucket = "") -> dict[str, list[str]]:
     """Pause a flow, or all flows of a system. Returns the flows that are held up."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return {"flows": operations.actions.pause(store, name, by=call.who)}
 
 
 @routes.post("/hub/flows/{name}/resume", OPERATE_HUB)
 def hub_resume(call: Call, name: str, bucket: Bucket = "") -> dict[str, list[str]]:
     """Resume a flow, or all flows of a system. Returns the flows that were paused."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return {"flows": operations.actions.resume(store, name)}
 
 
 @routes.post("/hub/flows/{name}/backfill", OPERATE_HUB)
 def hub_backfill(call: Call, name: str, direction: Literal["", "in", "out"] = "", bucket: Bucket = "") -> Page:
     """Start reading (`in`) or delivering (`out`) all records of a flow or a system again."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return Page(operations.actions.backfill(store, name, direction), None)
 
 
@@ -137,7 +137,7 @@ def hub_conflicts(
     system: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
 ) -> Page:  # fmt: skip
     """List the open conflicts by priority and deadline, then the closed ones, newest first."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         log = operations.views.conflict_log
         rows = log(store, status=status, entity=entity, key=key, system=system, since=_seconds(since))
         return _page(rows, cursor, limit)
@@ -146,7 +146,7 @@ def hub_conflicts(
 @routes.get("/hub/conflicts/{id}", VIEW_HUB)
 def hub_conflict(call: Call, id: str, bucket: Bucket = "") -> Row:
     """Get a conflict, with each system's value."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return operations.views.conflict(store, id)
 
 
@@ -158,7 +158,7 @@ def hub_resolve(call: Call, id: str, body: Resolution, wait: Wait = 10, bucket: 
     """
     if [bool(body.side), body.value is not UNSET, body.text is not UNSET].count(True) != 1:
         raise bad_request("A resolution needs exactly one of side, value and text.")
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         actions, own = operations.actions, call.context.hub
         value = actions.NO_VALUE if body.value is UNSET else body.value
         if body.text is not UNSET:
@@ -175,7 +175,7 @@ def hub_dead_letters(
     key: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
 ) -> Page:  # fmt: skip
     """List quarantined events and failed deliveries, oldest first."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         letters = operations.views.dead_letters
         rows = letters(store, kind=kind, system=system, flow=flow, entity=entity, key=key, since=_seconds(since))
         return _page(rows, cursor, limit)
@@ -184,7 +184,7 @@ def hub_dead_letters(
 @routes.get("/hub/dead-letters/{id}", VIEW_HUB)
 def hub_dead_letter(call: Call, id: str, bucket: Bucket = "") -> Row:
     """Get a dead letter, with its payload."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return operations.views.dead_letter(store, id)
 
 
@@ -192,7 +192,7 @@ def hub_dead_letter(call: Call, id: str, bucket: Bucket = "") -> Row:
 def hub_replay(call: Call, body: Selection, wait: Wait = 10, bucket: Bucket = "") -> Page:
     """Try dead letters again. Each comes back as replayed, failed, queued or skipped."""
     call.note(ids=body.ids, letters=len(body.ids))
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return Page(operations.letters.replay(store, body.ids, wait=wait), None)
 
 
@@ -200,7 +200,7 @@ def hub_replay(call: Call, body: Selection, wait: Wait = 10, bucket: Bucket = ""
 def hub_drop(call: Call, body: Selection, bucket: Bucket = "") -> dict[str, int]:
     """Delete dead letters for good."""
     call.note(ids=body.ids, letters=len(body.ids))
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return {"dropped": operations.letters.drop(store, body.ids)}
 
 
@@ -211,7 +211,7 @@ def hub_events(
 ) -> Page:  # fmt: skip
     """List received events, newest first. `record` is `entity:key`, or a key of any entity."""
     until = int(cursor.partition("-")[2] or time.time() * 1e6)  # so that new events do not shift the later pages
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         rows = operations.views.source_events(
             store, correlation=correlation, record=record, system=system, status=status, since=_seconds(since),
             until=until / 1e6,
@@ -225,7 +225,7 @@ def hub_sync_state(
     limit: Limit = 100, bucket: Bucket = "",
 ) -> Page:  # fmt: skip
     """List the version, last sync and status of each record in each system."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         rows = operations.views.sync_state(store, entity=entity, key=key, system=system, status=status)
         return _page(rows, cursor, limit)
 
@@ -233,14 +233,14 @@ def hub_sync_state(
 @routes.get("/hub/why/{record:path}", VIEW_HUB)
 def hub_why(call: Call, record: str, bucket: Bucket = "") -> Row:
     """Explain where each field of the record `entity:key` got its value, and which values lost."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return operations.why.why(store, record)
 
 
 @routes.post("/hub/entities/{entity}/forget", OPERATE_HUB)
 def hub_forget(call: Call, entity: str, body: Erasure, wait: Wait = 10, bucket: Bucket = "") -> Page:
     """Erase a record in the store, the logs and every target, for good. Returns the status of each place."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return Page(operations.actions.forget(store, entity, body.key, unknown=body.unknown, wait=wait), None)
 
 
@@ -250,7 +250,7 @@ def hub_metrics(
     bucket: Bucket = "",
 ) -> Page:  # fmt: skip
     """List counts and latencies for each minute, flow and direction, newest first."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         rows = operations.views.sync_metrics(store, system=system, flow=flow, since=_seconds(since))
         return _page(rows, cursor, limit)
 
@@ -258,7 +258,7 @@ def hub_metrics(
 @routes.get("/hub/activity", VIEW_HUB)
 def hub_activity(call: Call, minutes: Annotated[int, Meta(ge=1, le=1440)] = 30, bucket: Bucket = "") -> Row:
     """Get the current throughput and latency of each flow, and the totals of the last minutes."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return operations.activity.activity(store, minutes)
 
 
@@ -267,5 +267,5 @@ def hub_report(
     call: Call, day: date | None = None, days: Annotated[int, Meta(ge=1, le=90)] = 7, bucket: Bucket = ""
 ) -> Row:
     """Get the report of a day in UTC, today by default, with the trend of the `days` that end with it."""
-    with _hub(call, bucket) as store:
+    with hub_state(call, bucket) as store:
         return operations.report.report(store, day, days)

@@ -24,6 +24,7 @@ from crdtsync.hub.units import Seconds
 Row = dict[str, Any]
 CELL_MAX = 160  # characters of a table's cell
 TABLE_ROWS = 50
+BLANK = " "  # a cell that is left empty, not one without a value
 TIMES = {"time", "received", "minute", "deadline", "closed", "last_sync", "started", "heartbeat"}
 FORMULA = re.compile(r"(?!-\d+(\.\d+)?$)\s*[=+\-@]")
 
@@ -132,6 +133,8 @@ def moment(instant: str | None) -> str:
 
 def text_of(column: str, value: Any) -> str:
     """A value in a table."""
+    if value == BLANK:
+        return BLANK
     if column in TIMES:
         return moment(value)
     if column == "sides":

@@ -1,0 +1,84 @@
+"""Lists the changes of a record, or of a system, from the change log."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections import deque
+from collections.abc import Iterator
+from functools import cache, partial
+from itertools import islice
+from typing import Any
+
+from crdtsync.hub.logs import undo_log
+from crdtsync.hub.logs.change_log import ChangeLog, Entry
+from crdtsync.hub.merge.policies import UNDO
+from crdtsync.hub.operations.description import Description
+from crdtsync.hub.operations.reading import instant, shown
+from crdtsync.hub.operations.selection import Selection, checked, entities_of
+from crdtsync.hub.state import State
+
+Row = dict[str, Any]
+
+
+def history(store: State, selection: Selection, *, limit: int = 0, offset: int = 0, as_of: float = math.inf) -> Row:
+    """The latest `limit` of the selected changes, or all, newest first.
+
+    `offset` leaves out so many of the latest, and `as_of` those that were committed after that time.
+    Returns `changes`, the `total` that match, and `complete_since`: the time before which the log has lost changes, or
+    None if that does not concern the selection.  A change's `fields` are None if the log does not have its values.
+    """
+    hub, selection = checked(store, selection)
+    log, entities = ChangeLog(store), entities_of(hub, selection)
+    latest: deque[Entry] = deque(maxlen=offset + limit if limit else None)
+    total, begins_with_creation = 0, False
+    logs = [_entries(log, entity, selection) for entity in entities]
+    for number, entry in enumerate(heapq.merge(*logs, key=lambda entry: entry.committed)):
+        begins_with_creation |= bool(selection.key) and number == 0 and entry.change.kind == "create"
+        if entry.committed <= as_of and selection.matches(entry):
+            latest.append(entry)
+            total += 1
+    start, requests = max(map(log.start, entities), default=0), cache(partial(undo_log.request, store))
+    changes = []
+    for entry in islice(reversed(latest), offset, None):
+        request = requests(entry.change.correlation) if entry.change.system == UNDO else None
+        changes.append(_row(hub, selection, entry, request))
+    complete = begins_with_creation or selection.since > start
+    return {"changes": changes, "total": total, "complete_since": None if complete else instant(start)}
+
+
+def _entries(log: ChangeLog, entity: str, selection: Selection) -> Iterator[Entry]:
+    if not selection.key:
+        return log.entries(entity, since=selection.committed_since)
+    entries = log.entries(entity, since=selection.committed_since, mentioning=[selection.key])
+    return (entry for entry in entries if entry.change.key == selection.key)
+
+
+def _row(hub: Description, selection: Selection, entry: Entry, request: undo_log.Request | None) -> Row:
+    change, movement = entry.change, entry.change.movement
+    fields = None
+    if change.old is not None and change.new is not None:
+        fields = [
+            field_change(hub, entry.entity, name, change.old.get(name), change.new.get(name))
+            for name in selection.among(change.old | change.new)
+        ]
+    return {
+        "id": entry.id,
+        "entity": entry.entity,
+        "key": change.key,
+        "kind": change.kind if movement is None else "count" if movement.is_count else "movement",
+        "time": instant(change.time),
+        "system": change.system,
+        "transaction": change.transaction,
+        "correlation": change.correlation,
+        "fields": fields,
+        "amount": movement.amount if movement else None,
+        "by": request.by if request else "",
+        "reason": request.reason if request else "",
+    }
+
+
+def field_change(hub: Description, entity: str, name: str, old: Any, new: Any) -> Row:
+    """The values of a personal field are masked even if they were logged in clear text, before it was marked."""
+    personal = hub.field(entity, name).pii
+    return {"field": name, "old": shown(old, personal=personal), "new": shown(new, personal=personal)}

@@ -1,0 +1,291 @@
+"""Reverts changes: plans that from the change log, and queues the steps for the node that merges.
+
+    with undo.plan(store, Selection(system="erp", since=time.time() - 3600)) as plan:
+        print(plan.preview(20))
+        undo.execute(store, plan, by="dana", reason="The import had no prices.")
+
+A plan can have millions of steps, so it is kept in a temporary SQLite file, which also sorts the changes by record.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import sqlite3
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import asdict, replace
+
+from crdtsync.hub import codec, state
+from crdtsync.hub.logs import queues, undo_log
+from crdtsync.hub.logs.change_log import Change, ChangeLog, Entry
+from crdtsync.hub.logs.undo_log import Counts, Request, Skipped, Step
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.operations.description import Description
+from crdtsync.hub.operations.errors import NotFound, Rejected
+from crdtsync.hub.operations.history import field_change
+from crdtsync.hub.operations.reading import chunks, instant, is_key, wait_until
+from crdtsync.hub.operations.reversal import Reversal, Rules
+from crdtsync.hub.operations.selection import Selection, checked, entities_of
+from crdtsync.hub.operations.undo_notes import notes_on
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.state import ROW_BYTES_MAX, State
+
+Row = dict[str, Any]
+PART_STEPS = 100  # records and movements that the hub handles at a time, under its lock
+PART_BYTES = 200_000
+RETENTION_HINT = "`changes` and `changes_bytes_max` in [hub.retention] say how much the change log keeps."
+BLANK_LINE = dict.fromkeys(("entity", "key", "action", "field", "reason"), "") | dict.fromkeys(("old", "new", "amount"))
+SCHEMA = """
+CREATE TABLE changes (key TEXT, id TEXT, committed REAL, selected INTEGER, change BLOB);
+CREATE INDEX by_key ON changes (key);
+CREATE TABLE parts (entity TEXT, steps BLOB);
+CREATE TABLE lines (skipped INTEGER, line TEXT);
+"""
+_decode_change = codec.decoder(Change)
+
+
+class Plan:
+    """What an undo would do.  `plan` makes one."""
+
+    def __init__(self, store: State, hub: Description, selection: Selection, db: sqlite3.Connection) -> None:
+        self.selection, self.counts = selection, Counts()
+        self.changes = 0  # that are selected
+        self.as_of = 0.0  # the commit time of the last of them
+        self._store, self._hub, self._db = store, hub, db
+        self._touched: dict[str, set[str]] = {}  # by entity, the fields that the steps change
+        self._reasons: Counter[str] = Counter()  # for leaving things alone
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._touched
+
+    def preview(self, limit: int) -> Row:
+        """Its numbers, up to `limit` of its `steps` and of what is `left_alone` (0: all), and `notes` on its reach.
+
+        Give `as_of` to `plan` to select the same changes again.
+        """
+        steps, left_alone = self.lines(), self.lines(skipped=True)
+        return {
+            "changes": self.changes,
+            **asdict(self.counts),
+            "steps": list(islice(steps, limit or None)),
+            "left_alone": list(islice(left_alone, limit or None)),
+            "truncated": any(steps) or any(left_alone),
+            "reasons": dict(self._reasons.most_common(10)),
+            "notes": notes_on(self._store, self._hub, self.selection, self._touched, self.counts),
+            "as_of": self.as_of,
+        }
+
+    def lines(self, *, skipped: bool = False) -> Iterator[Row]:
+        """What it does, or what it leaves alone: entity, key, action, field, old, new, amount and reason.
+
+        The action is `revert`, `move`, `restore`, `delete` or `skip`.  `old` is the present value.
+        """
+        for (line,) in self._db.execute("SELECT line FROM lines WHERE skipped = ?", (skipped,)):
+            yield BLANK_LINE | json.loads(line)
+
+    def parts(self) -> Iterator[tuple[str, bytes]]:
+        """(entity, compressed steps) for the queue."""
+        return self._db.execute("SELECT entity, steps FROM parts")
+
+    # -- making it
+
+    def add_entity(self, entity: str, entries: Iterator[Entry], as_of: float) -> None:
+        self._collect(entries, as_of)
+        packed: list[bytes] = []
+        count = 0
+        for step in self._steps(entity):
+            one = codec.pack(step)
+            if packed and (count >= PART_STEPS or len(one) + sum(map(len, packed)) > PART_BYTES):
+                self._add_part(entity, packed)
+                packed, count = [], 0
+            packed.append(one)
+            count += max(len(step.movements), 1)
+        if packed:
+            self._add_part(entity, packed)
+        self._db.execute("DELETE FROM changes")
+
+    def _add_part(self, entity: str, packed: list[bytes]) -> None:
+        self._db.execute("INSERT INTO parts VALUES (?, ?)", (entity, undo_log.compress_steps(packed)))
+
+    def _collect(self, entries: Iterator[Entry], as_of: float) -> None:
+        """Keep each record's changes from its first selected one on."""
+        db, any_selected = self._db, False
+        for entry in entries:
+            key = entry.change.key
+            selected = entry.committed <= as_of and self.selection.matches(entry)
+            if selected:
+                self.changes, self.as_of, any_selected = self.changes + 1, max(self.as_of, entry.committed), True
+            if selected or (any_selected and db.execute("SELECT 1 FROM changes WHERE key = ?", (key,)).fetchone()):
+                row = (key, entry.id, entry.committed, selected, codec.pack(entry.change))
+                db.execute("INSERT INTO changes VALUES (?, ?, ?, ?, ?)", row)
+
+    def _steps(self, entity: str) -> Iterator[Step]:
+        rules = Rules(self.selection, Fields(self._hub.entity(entity), None).ledgers, self._backfilled(entity))
+        for keys in chunks(key for (key,) in self._db.execute("SELECT DISTINCT key FROM changes ORDER BY key")):
+            for key, row in zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True):
+                merged = read_merged(row)
+                step = self._step(rules, entity, key, merged)
+                if step is not None and self._fits_queue(entity, step):
+                    self._describe(entity, step, merged)
+                    yield from _in_pieces(step)
+
+    def _backfilled(self, entity: str) -> dict[str, float]:
+        times: dict[str, float] = {}
+        for flow in self._hub.readers(entity):
+            if (row := self._store.rows.get(state.BACKFILLS + flow.name)) is not None:
+                times[flow.system] = max(times.get(flow.system, 0), row.get("finished") or math.inf)
+        return times
+
+    def _step(self, rules: Rules, entity: str, key: str, merged: Merged) -> Step | None:
+        reversal = Reversal(rules, key, merged, partial(self._skip, entity, key))
+        query = "SELECT id, committed, selected, change FROM changes WHERE key = ? ORDER BY rowid"
+        for id, committed, selected, change in self._db.execute(query, (key,)):
+            reversal.take(Entry(id, entity, committed, _decode_change(change)), selected)
+
+        def counted_at(name: str) -> float:
+            counted = self._store.bucket.map(f"{entity}:{key}").ledger(name).counted_at
+            return counted.timestamp() if counted else 0
+
+        return reversal.step(counted_at)
+
+    def _fits_queue(self, entity: str, step: Step) -> bool:
+        packed = codec.pack(replace(step, movements=[]))
+        fits = len(packed) < PART_BYTES or len(undo_log.compress_steps([packed])) < ROW_BYTES_MAX
+        if not fits:
+            self._skip(entity, step.key, "", "its old values are too large")
+        return fits
+
+    def _describe(self, entity: str, step: Step, merged: Merged) -> None:
+        self.counts.add(step)
+        self._touched.setdefault(entity, set()).update(step.fields, (movement.field for movement in step.movements))
+        lines: list[Row] = [{"action": step.action}]
+        if step.action == "update":
+            lines = [
+                {"action": "revert", **field_change(self._hub, entity, name, merged.values.get(name), field.value)}
+                for name, field in step.fields.items()
+            ]
+            lines += [{"action": "move", "field": one.field, "amount": one.amount} for one in step.movements]
+        for line in lines:
+            self._add_line({"entity": entity, "key": step.key, **line})
+
+    def _skip(self, entity: str, key: str, field: str, reason: str) -> None:
+        self.counts.skipped += 1
+        self._reasons["a conflict is open" if reason.startswith("conflict ") else reason] += 1
+        self._add_line(_skip_line(Skipped(entity, key, field, reason)))
+
+    def _add_line(self, line: Row) -> None:
+        self._db.execute("INSERT INTO lines VALUES (?, ?)", (line["action"] == "skip", json.dumps(line)))
+
+
+def _skip_line(skipped: Skipped) -> Row:
+    return BLANK_LINE | {"action": "skip", **asdict(skipped)}
+
+
+def _in_pieces(step: Step) -> Iterator[Step]:
+    """A record that sells well can have more movements than fit into one part."""
+    yield replace(step, movements=step.movements[:PART_STEPS])
+    for movements in chunks(step.movements[PART_STEPS:], PART_STEPS):
+        yield Step(step.key, "update", step.version, movements=movements)
+
+
+@contextmanager
+def plan(store: State, selection: Selection, *, as_of: float = math.inf) -> Iterator[Plan]:
+    """Plan to undo the selected changes, except those committed after `as_of`.  It changes nothing.
+
+    Raises Rejected if the selection is too wide to be meant, or if the change log no longer has all of it.
+    """
+    if not selection.is_bounded:
+        raise Rejected("An undo needs the id of a change, a transaction, a correlation id, or a time to go back to.")
+    hub, selection = checked(store, selection)
+    if store.rows.get(state.FORMAT_KEY) < 2:
+        raise Rejected("Nothing can be undone while a hub of an earlier version may run.", hint="Upgrade all hubs.")
+    log = ChangeLog(store)
+    entities, since, key = _scope(store, hub, log, selection)
+    with closing(sqlite3.connect("")) as db:
+        db.executescript(SCHEMA)
+        made = Plan(store, hub, selection, db)
+        for entity in entities:
+            entries = log.entries(entity, since=since, mentioning=[key] if key else ())
+            made.add_entity(entity, (entry for entry in entries if key in ("", entry.change.key)), as_of)
+        _check_reach(store, log, entities, selection)  # afterwards, since retention goes on meanwhile
+        yield made
+
+
+def _scope(store: State, hub: Description, log: ChangeLog, selection: Selection) -> tuple[list[str], float, str]:
+    """(entities, first commit time, key or "") of the part of the log that has to be read."""
+    id = selection.change
+    if not id or (id.startswith(undo_log.ID_PREFIX) and is_key(id) and undo_log.request(store, id)):
+        return entities_of(hub, selection), selection.committed_since, selection.key
+    entry = log.entry(id)
+    if entry is None:
+        hint = f"`crdtsync hub history` lists the ids. It may also have expired: {RETENTION_HINT}"
+        raise NotFound(f"The change log has no change {id!r:.80}.", hint=hint)
+    entities = [entity for entity in entities_of(hub, selection) if entity == entry.entity]
+    return entities, entry.committed, selection.key or entry.change.key
+
+
+def _check_reach(store: State, log: ChangeLog, entities: list[str], selection: Selection) -> None:
+    """An undo of only the later changes could restore values that the earlier ones had spoiled."""
+    request = undo_log.request(store, selection.change) if selection.change else None
+    since = selection.since or (request.time if request else math.inf)
+    start, entity = max(((log.start(entity), entity) for entity in entities), default=(0, ""))
+    if start and since <= start:
+        earliest = instant(start + 0.001)
+        raise Rejected(
+            f"The change log of {entity} reaches back only to {earliest}, so earlier changes cannot be undone.",
+            hint=f"To undo the later ones, select those since {earliest}. {RETENTION_HINT}",
+        )
+
+
+def execute(
+    store: State,
+    made: Plan,
+    *,
+    by: str,
+    reason: str = "",
+    wait: float = 60,
+    progress: Callable[[Row], None] = lambda status: None,
+) -> Row:
+    """Queue a plan, and return its `status` after up to `wait` seconds.  A hub that is down acts on it later."""
+    if made.is_empty:
+        raise Rejected("There is nothing to undo.")
+    id = undo_log.ID_PREFIX + state.digest(state.unique_id())[:10]
+    parts = sum(1 for _ in made.parts())
+    request = Request(time.time(), by[:200], reason[:2000], made.selection.in_words(), parts)
+    store.rows.put(undo_log.REQUESTS + id, request)
+    for number, (entity, steps) in enumerate(made.parts()):
+        queues.put(store, queues.MERGE, {"undo": id, "part": number, "entity": entity, "steps": steps}, PART_STEPS)
+    store.node.sync()
+
+    def is_done() -> bool:
+        progress(now := status(store, id))
+        return bool(now["status"] == "done")
+
+    wait_until(is_done, time.monotonic() + wait)
+    return status(store, id)
+
+
+def status(store: State, id: str) -> Row:
+    """An undo that is `queued` or `done`, with what the hub has changed so far and has left alone beyond the plan."""
+    request = undo_log.request(store, id) if is_key(id) else None
+    if request is None:
+        raise NotFound(f"There is no undo {id!r:.80}.")
+    outcome = undo_log.outcome(store, id)
+    return {
+        "id": id,
+        "status": "done" if outcome.parts >= request.parts else "queued",
+        **asdict(request),
+        "time": instant(request.time),
+        "parts_done": outcome.parts,
+        **asdict(outcome.counts),
+        "left_alone": [_skip_line(skipped) for skipped in outcome.skipped],
+    }

@@ -1,0 +1,156 @@
+"""Carries out the steps of an undo, on the node that merges.  `operations/undo.py` has planned them.
+
+Each step is checked against the record as it is now, under the pipeline's lock, so an edit that came after the plan
+is left alone too.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from crdtsync.hub import state
+from crdtsync.hub.commit.batches import REFUSED
+from crdtsync.hub.links.edit import EXISTS, INITIAL
+from crdtsync.hub.logs import undo_log
+from crdtsync.hub.logs.undo_log import FieldStep, MovementStep, Outcome, Skipped, Step
+from crdtsync.hub.merge.merger import Merger
+from crdtsync.hub.merge.policies import UNDO
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+
+SKIPPED_LISTED = 100
+AFTER_COUNT = 0.001  # s; dates a movement after a count whose system has a fast clock
+
+
+def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
+    """`request` is one part of an undo, from the queue `merge`.  Hold the pipeline's lock."""
+    id, entity, part = request["undo"], request["entity"], request["part"]
+    if undo_log.outcome(pipeline.state, id).last_part == part:
+        return
+    steps = undo_log.decompress_steps(request["steps"])
+    if entity not in pipeline.mergers:
+        _give_up(pipeline, id, entity, steps, "its entity is no longer in the hub file", part)
+        return
+    try:
+        _apply(pipeline, id, entity, steps, part)
+    except REFUSED:
+        for step in steps:  # a record that the store refuses holds up no other
+            try:
+                _apply(pipeline, id, entity, [step], None)
+            except REFUSED as error:
+                _give_up(pipeline, id, entity, [step], f"the store refuses the record ({type(error).__name__})", None)
+        _apply(pipeline, id, entity, [], part)
+
+
+def _apply(pipeline: Pipeline, id: str, entity: str, steps: list[Step], part: int | None) -> None:
+    """`part` is the one that is done with these steps, if any."""
+    keys = [step.key for step in steps]
+    with pipeline.work() as work:  # services and other nodes may have made edits that are not merged yet
+        for record in work.records(entity, keys):
+            record.touch(() if pipeline.standing.alone else None)
+    with pipeline.work() as work:
+        outcome = _outcome_in(work, id, part)
+        for step, record in zip(steps, work.records(entity, keys), strict=True):
+            record.cause.system, record.cause.correlation, record.cause.time = UNDO, id, time.time()
+            _RecordUndo(pipeline.mergers[entity], work, record, outcome).apply(step)
+
+
+def _give_up(pipeline: Pipeline, id: str, entity: str, steps: list[Step], reason: str, part: int | None) -> None:
+    with pipeline.work() as work:
+        outcome = _outcome_in(work, id, part)
+        for step in steps:
+            _note_skipped(outcome, Skipped(entity, step.key, "", reason))
+
+
+def _outcome_in(work: Work, id: str, part: int | None) -> Outcome:
+    """The undo's outcome, which the unit of work will store."""
+    outcome = work.late[undo_log.OUTCOMES + id] = undo_log.outcome(work.state, id)
+    outcome.time = time.time()
+    if part is not None:
+        outcome.parts, outcome.last_part = outcome.parts + 1, part
+    return outcome
+
+
+def _note_skipped(outcome: Outcome, skipped: Skipped) -> None:
+    outcome.counts.skipped += 1
+    if len(outcome.skipped) < SKIPPED_LISTED:
+        outcome.skipped.append(skipped)
+
+
+class _RecordUndo:
+    def __init__(self, merger: Merger, work: Work, record: Record, outcome: Outcome) -> None:
+        self._merger, self._work, self._record, self._outcome = merger, work, record, outcome
+        self._merged, self._counts = record.merged, outcome.counts
+
+    def apply(self, step: Step) -> None:
+        changed = self._merged.version != step.version
+        if self._merged.erased:
+            self._skip("", "it was erased")
+        elif step.action == "update" and not self._merged.exists:
+            self._skip("", "deleted after the plan was made")
+        elif step.action == "update":
+            for name, field in step.fields.items():
+                self._revert(name, field, changed)
+            for movement in step.movements:
+                self._reverse(movement)
+        elif changed:
+            self._skip("", "changed after the plan was made")
+        elif step.action == "restore":
+            self._restore(step)
+        else:
+            self._merger.overrule(self._work, self._record, EXISTS, False, time.time())
+            self._counts.deleted += 1
+
+    def _revert(self, name: str, field: FieldStep, record_has_changed: bool) -> None:
+        merged = self._merged
+        present = state.digest(merged.values.get(name)), merged.time_of(name)
+        if merged.held(name) or (record_has_changed and present != (field.present, field.edited_at)):
+            self._skip(name, "edited after the plan was made")
+        # The value is dated just after the edits that it replaces.  So an edit that a system has made since, and that
+        # the hub has yet to read, still wins.
+        elif self._set(name, field.value, INITIAL):
+            self._counts.fields += 1
+
+    def _restore(self, step: Step) -> None:
+        at = self._merger.overrule(self._work, self._record, EXISTS, True, time.time())
+        for name, field in step.fields.items():
+            self._set(name, field.value, at)
+        self._counts.restored += 1
+
+    def _set(self, name: str, value: Any, at: float) -> bool:
+        fields = self._merger.fields
+        try:
+            value = fields.stored_form(self._record.key, name, value)
+            if name in fields.ledgers and (value is None or self._merged.exists):
+                raise Invalid("It is a ledger now.")
+        except (Invalid, ValueError) as error:
+            self._skip(name, f"the old value does not fit the field any more. {error}")
+            return False
+        self._merger.overrule(self._work, self._record, name, value, at)
+        return True
+
+    def _reverse(self, movement: MovementStep) -> None:
+        """The id of the opposite movement stands for the change, and a ledger counts each id once."""
+        record, name = self._record, movement.field
+        if name not in self._merger.fields.ledgers:
+            self._skip(name, "it is no ledger any more")
+            return
+        ledger = self._work.state.bucket.map(record.name).ledger(name)
+        counted_at = counted.timestamp() if (counted := ledger.counted_at) else 0
+        if counted_at > movement.valid_until:
+            self._skip(name, "counted after the plan was made")
+            return
+        level, at = ledger.value, max(time.time(), counted_at + AFTER_COUNT)
+        ledger.post(undo_log.ID_PREFIX + movement.reverses, movement.amount, at=at)
+        if ledger.value == level:
+            self._skip(name, "already undone")
+            return
+        record.note_movement(name, movement.amount, at, movement.reverses)
+        record.touch(())
+        self._counts.movements += 1
+
+    def _skip(self, name: str, reason: str) -> None:
+        _note_skipped(self._outcome, Skipped(self._record.entity, self._record.key, name, reason))
