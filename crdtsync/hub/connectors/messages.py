@@ -40,6 +40,7 @@ DELETED = "crdtsync-deleted"
 KEY = "crdtsync-key"
 
 TICK = 1e-6  # added to a time in seconds, it makes the next version
+BACKLOG_SECONDS = 5  # between the requests in which a busy stream asks a broker for its backlog
 MILLISECONDS_FROM = 1e11  # as seconds this would be the year 5138
 
 
@@ -136,7 +137,7 @@ def from_value(
             if not isinstance(event.data, dict):
                 raise ValueError("The message is not a JSON object. Send a record, or an array of records")
         except ValueError as error:
-            event = unreadable(resource, jsontext.dumps(item), str(error), id and id + suffix)
+            event = unreadable(resource, text_of(item), str(error), id and id + suffix)
         if not event.correlation:
             event.correlation = correlation_of(headers) or id
         if context.PARENT in headers:
@@ -181,6 +182,14 @@ def set_type(event: Event, type: str) -> None:
 
 def correlation_of(headers: Mapping[str, str]) -> str:
     return unquote(headers.get(CORRELATION) or headers.get("x-correlation-id", ""))
+
+
+def text_of(value: Any) -> bytes:
+    """A parsed value as JSON again, for the quarantine."""
+    try:
+        return jsontext.dumps(value)
+    except RecursionError:
+        return b"(nested too deeply to keep)"
 
 
 def unreadable(resource: str, body: bytes | None, reason: str, id: str = "") -> Event:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import math
 import queue
 import threading
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Generator, Iterator, Sequence
 from functools import cached_property
 from typing import Annotated, Any
 
@@ -15,7 +17,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from msgspec import Meta
 
-from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Unavailable, Write
+from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Connector, Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
@@ -25,9 +27,12 @@ from crdtsync.hub.units import Seconds
 BATCH_MAX = 10
 BATCH_BYTES_MAX = 256 << 10  # a larger message is sent alone
 BUFFERED_BATCHES = 10
+VISIBLE = "ApproximateNumberOfMessages"
 CREDENTIALS = ("access_key_id", "secret_access_key", "session_token")
 # Errors of a request that are the fault of a message in it.
 REJECTIONS = {"BatchRequestTooLong", "InvalidMessageContents", "InvalidParameterValue"}
+
+Batch = tuple[str, list[Any]]  # a queue's name, and the messages of one request
 
 
 class Failed(Unavailable):
@@ -69,6 +74,10 @@ class SQS(Connector):
                 "Headers are message attributes."
             ),
         ] = "json"
+
+    counts_deliveries = True
+    _waiting: Backlog | None = None
+    _counted = -math.inf  # when `_waiting` was read
 
     @cached_property
     def client(self) -> Any:
@@ -123,22 +132,70 @@ class SQS(Connector):
         received: queue.Queue[Any] = queue.Queue(BUFFERED_BATCHES)
         for name in names:
             self._call("get_queue_attributes", name, AttributeNames=["QueueArn"])
+        version = position or 0
+        # Each receive counts towards a redrive policy.  So a queue that refuses the hub must show before any thread
+        # takes messages, and what the other queues have given by then is stored.
+        batches, failure = self._first_batches(names)
+        if batches or failure is None:
+            version = yield from self._deliver(batches, version)
+        if failure is not None:
+            raise failure
         for name in names:
             arguments = (name, received, self.closed)
             threading.Thread(target=self._receive, args=arguments, name="crdtsync-sqs", daemon=True).start()
-        version = position or 0
-        yield Page()
-        while True:
-            batches, events = _drain(received), []
-            for name, batch in batches:
-                for message in batch:
-                    sent = int(message["Attributes"]["SentTimestamp"]) / 1000
-                    if fifo := name.endswith(".fifo"):  # the messages of one request share a timestamp
-                        version = max(sent, version + messages.TICK)
-                    events += _decode(name, message, sent, version if fifo else sent)
-            yield Page(events, version if batches else None)
-            for name, batch in batches:  # a message that fails to be deleted returns, and is recognised by its id
-                self._call("delete_message_batch", name, Entries=_handles(batch))
+        while failure is None:
+            batches, failure = _drain(received)
+            version = yield from self._deliver(batches, version)
+        raise failure
+
+    def _first_batches(self, names: list[str]) -> tuple[list[Batch], Exception | None]:
+        """What each queue gives without waiting, up to the first one that fails."""
+        batches: list[Batch] = []
+        for name in names:
+            try:
+                if batch := self._take(name, 0):
+                    batches.append((name, batch))
+            except Unavailable as error:
+                return batches, error
+        return batches, None
+
+    def _deliver(self, batches: list[Batch], version: float) -> Generator[Page, None, float]:
+        """Yield the messages as a page, and delete them once it is stored.  Returns the last FIFO version."""
+        events = []
+        for name, batch in batches:
+            for message in batch:
+                sent = int(message["Attributes"]["SentTimestamp"]) / 1000
+                if fifo := name.endswith(".fifo"):  # the messages of one request share a timestamp
+                    version = max(sent, version + messages.TICK)
+                events += _decode(name, message, sent, version if fifo else sent)
+        yield Page(events, version if batches else None, backlog=self._backlog(busy=bool(batches)))
+        for name, batch in batches:  # a message that fails to be deleted returns, and is recognised by its id
+            self._call("delete_message_batch", name, Entries=_handles(batch))
+        return version
+
+    def _backlog(self, *, busy: bool) -> Backlog | None:
+        """Requests cost money, so idle queues are not asked: their long polls would have returned any message."""
+        if not busy:
+            self._waiting = Backlog(0, "messages")
+        elif time.monotonic() - self._counted >= messages.BACKLOG_SECONDS:
+            self._counted, names = time.monotonic(), {flow.resource for flow in self.flows if flow.inbound}
+            try:
+                replies = [self._call("get_queue_attributes", name, AttributeNames=[VISIBLE]) for name in names]
+                self._waiting = Backlog(sum(int(reply["Attributes"][VISIBLE]) for reply in replies), "messages")
+            except (Unavailable, KeyError):  # the page must still be stored; a compatible service may not count
+                self._waiting = None
+        return self._waiting
+
+    def _take(self, name: str, wait_seconds: int) -> list[Any]:
+        response = self._call(
+            "receive_message",
+            name,
+            MaxNumberOfMessages=BATCH_MAX,
+            WaitTimeSeconds=wait_seconds,
+            MessageAttributeNames=["All"],
+            MessageSystemAttributeNames=["SentTimestamp"],
+        )
+        return list(response.get("Messages", ()))
 
     def _receive(self, name: str, received: queue.Queue[Any], closed: threading.Event) -> None:
         def offer(item: Any) -> bool:
@@ -152,10 +209,7 @@ class SQS(Connector):
 
         try:
             while not closed.is_set():
-                batch = self._call(
-                    "receive_message", name, MaxNumberOfMessages=BATCH_MAX, WaitTimeSeconds=self.settings.wait_seconds,
-                    MessageAttributeNames=["All"], MessageSystemAttributeNames=["SentTimestamp"],
-                ).get("Messages")  # fmt: skip
+                batch = self._take(name, self.settings.wait_seconds)
                 if batch and not offer((name, batch)):  # so that the next reader need not wait for their timeout
                     self._call("change_message_visibility_batch", name, Entries=_handles(batch, VisibilityTimeout=0))
         except Exception as error:
@@ -198,16 +252,18 @@ class SQS(Connector):
             self.client.close()
 
 
-def _drain(received: queue.Queue[Any]) -> list[tuple[str, list[Any]]]:
-    batches: list[Any] = []
+def _drain(received: queue.Queue[Any]) -> tuple[list[Batch], Exception | None]:
+    """The batches that the threads have received, and the failure of a thread that came after them."""
+    batches: list[Batch] = []
     try:
         while len(batches) < BUFFERED_BATCHES:
-            batches.append(received.get(timeout=0 if batches else IDLE_SECONDS))
-            if isinstance(batches[-1], Exception):
-                raise batches[-1]
+            item = received.get(timeout=0 if batches else IDLE_SECONDS)
+            if isinstance(item, Exception):
+                return batches, item
+            batches.append(item)
     except queue.Empty:
         pass
-    return batches
+    return batches, None
 
 
 def _handles(batch: list[Any], **more: Any) -> list[dict[str, Any]]:

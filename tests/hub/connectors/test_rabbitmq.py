@@ -4,12 +4,15 @@ import json
 import os
 import signal
 import time
+from itertools import islice
 
 import psutil
 import pytest
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub import state
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.operations.letters import drop
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     FORMATS,
@@ -25,6 +28,7 @@ from tests.hub.connectors.messaging import (
     read,
     write,
 )
+from tests.hub.helpers import rows, until
 from tests.hub.servers import free_port
 from tests.hub.servers.rabbitmq import MESSAGE_BYTES_MAX, rabbitmq  # noqa: F401
 from tests.hub.servers.relay import Relay
@@ -116,6 +120,41 @@ def test_a_deleted_queue_ends_the_stream(rabbitmq, connect):
         channel.queue_delete(queue)
     with pytest.raises(Unavailable, match="queue was deleted"):
         read(pages, 1)
+
+
+@pytest.mark.parametrize("trouble", ["NOT_FOUND", "exclusive use"])
+def test_a_queue_that_cannot_be_read_does_not_use_up_the_deliveries_of_another(rabbitmq, connect, trouble):
+    good = rabbitmq.queue(**{"x-queue-type": "quorum", "x-delivery-limit": 2})
+    bad = f"{good}-sorts-later"
+    rabbitmq.publish(good, '{"id": 1}')
+    with rabbitmq.channel() as channel:
+        if trouble == "exclusive use":
+            channel.queue_declare(bad, durable=True)
+            channel.basic_consume(bad, lambda *_: None, exclusive=True)
+        for _ in range(6):
+            source = connect(text(rabbitmq.url, flow("in", good), flow("in", bad)))
+            with pytest.raises(Unavailable, match=trouble):
+                next(source.stream(None))
+            source.close()
+    assert read(connect(text(rabbitmq.url, flow("in", good))).stream(None), 1)[0][0].data == {"id": 1}
+
+
+def test_a_full_quarantine_does_not_use_up_the_deliveries_of_the_waiting_messages(rabbitmq, hub):
+    queue = rabbitmq.queue(**{"x-queue-type": "quorum", "x-delivery-limit": 2})
+    soon = 'backoff = "10ms"\nbackoff_max = "20ms"\nbreaker_pause = "20ms"'
+    file = text(rabbitmq.url, flow("in", queue, soon), settings="prefetch = 1")
+    running = hub(file.replace("[hub]", "[hub]\nquarantine_max = 1"))
+    rabbitmq.publish(queue, "not JSON", '{"id": "a", "n": 1}', '{"id": "b", "n": 2}')
+    until(lambda: max(worker["failures"] for worker in running.workers().values()) >= 8)
+    drop(running.pipeline.state, [letter["id"] for letter in rows(running, state.DEAD_LETTERS)])
+    until(lambda: [running.node.get(f"product:{key}") for key in "ab"] == [{"n": 1}, {"n": 2}])
+
+
+def test_a_page_tells_how_many_messages_wait(rabbitmq, connect):
+    queue = rabbitmq.queue()
+    rabbitmq.publish(queue, *['{"id": 1}'] * 5)
+    pages = connect(text(rabbitmq.url, flow("in", queue), settings="prefetch = 1")).stream(None)
+    assert next(page for page in islice(pages, 200) if page.events).backlog.size == 4
 
 
 def test_check_finds_what_is_missing(rabbitmq, connect):

@@ -25,6 +25,8 @@ from tests.hub.servers.sqs import sqs  # noqa: F401
 
 # ruff: noqa: F811
 
+ClientError = pytest.importorskip("botocore.exceptions").ClientError
+
 
 def text(server, *flows):
     return hub_file("sqs", server.settings, *flows)
@@ -81,6 +83,31 @@ def test_a_batch_can_fail_in_part(sqs, connect):
 
     sink.client.meta.events.register("after-call.sqs.SendMessageBatch", fail_some)
     assert write(sink, *map(change, "abcd")) == ["retry", "ok", "rejected", "retry"]
+
+
+def test_a_queue_that_refuses_the_hub_does_not_send_back_the_messages_of_another(sqs, connect):
+    good, bad = sorted([sqs.queue(), sqs.queue()])
+    sqs.send(good, '{"id": 1}')
+    source = connect(text(sqs, flow("in", good), flow("in", bad)))
+
+    def refuse(params, **_):  # moto has no permissions
+        if params["QueueUrl"].endswith(bad):
+            raise ClientError({"Error": {"Code": "AccessDenied"}}, "ReceiveMessage")
+
+    source.client.meta.events.register("provide-client-params.sqs.ReceiveMessage", refuse)
+    pages = source.stream(None)
+    assert [event.data for event in next(pages).events] == [{"id": 1}]
+    with pytest.raises(Unavailable, match="AccessDenied"):
+        next(pages)
+    assert sqs.count(good) == 0
+
+
+def test_a_page_tells_how_many_messages_wait(sqs, connect):
+    queue = sqs.queue()
+    for number in range(13):
+        sqs.send(queue, json.dumps({"id": number}))
+    page = next(connect(text(sqs, flow("in", queue))).stream(None))
+    assert (len(page.events), page.backlog.size) == (10, 3)
 
 
 def test_a_missing_queue(sqs, connect):

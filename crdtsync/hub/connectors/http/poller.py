@@ -82,7 +82,7 @@ class Poller:
 
     def _event(self, record: Any, asked: float) -> Event:
         if not isinstance(record, dict):
-            return messages.unreadable(self.resource, jsontext.dumps(record), "The record is not a JSON object")
+            return messages.unreadable(self.resource, messages.text_of(record), "The record is not a JSON object")
         event = Event(self.resource, record, time=asked, current=True)
         self.fields.apply(event)
         return event

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import math
 import ssl
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 from urllib.parse import urlsplit
 
 import pika
 from msgspec import Meta
 
 from crdtsync.config import is_loopback
-from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Unavailable, Write
+from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Connector, Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import cloudevents, messages
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.rabbitmq.session import Refused, Session
@@ -71,6 +72,10 @@ class RabbitMQ(Connector):
         ] = "json"
         exchange: Annotated[str, about("Outbound: the exchange to publish to.", default="the default exchange")] = ""
 
+    counts_deliveries = True
+
+    # (system, queue) that the broker has refused to let the hub consume.  It outlives an instance; see `_consume`.
+    _refused: ClassVar[set[tuple[str, str]]] = set()
     _session: Session | None = None
     _published = 0  # the delivery tag of the last message published in this session
 
@@ -120,25 +125,49 @@ class RabbitMQ(Connector):
     def stream(self, position: Any) -> Iterator[Page]:
         """The position is the last version: the time of arrival, raised where needed to keep the queue's order."""
         session, version = self._connect(), position or 0
-        session.call("basic_qos", prefetch_count=self.settings.prefetch)
-        cancelled = "a queue was deleted or has moved"
-        session.run(lambda channel: channel.add_on_cancel_callback(lambda _: session.fail(cancelled)))
-
-        def deliver(name: str, _: Any, method: Any, properties: Any, body: bytes) -> None:
-            session.received.put((name, method.delivery_tag, properties, body))
-
-        for name in sorted({flow.resource for flow in self.flows if flow.inbound}):
-            session.call("basic_consume", queue=name, on_message_callback=partial(deliver, name))
+        names = sorted({flow.resource for flow in self.flows if flow.inbound})
+        self._consume(session, names)
         yield Page()
+        waiting, counted = Backlog(0, "messages"), -math.inf
         while True:
             events, tag = [], 0
             while delivery := session.take(0 if tag else IDLE_SECONDS):
                 name, tag, properties, body = delivery
                 version = max(time.time(), version + messages.TICK)
                 events += _decode(name, properties, body, version)
-            yield Page(events, version if tag else None)
+            if not tag:
+                waiting = Backlog(0, "messages")
+            elif time.monotonic() - counted >= messages.BACKLOG_SECONDS:
+                replies = [session.call("queue_declare", queue=name, passive=True) for name in names]
+                waiting = Backlog(sum(reply.method.message_count for reply in replies), "messages")
+                counted = time.monotonic()
+            yield Page(events, version if tag else None, backlog=waiting)
             if tag:
                 session.run(partial(_acknowledge, tag))
+
+    def _consume(self, session: Session, names: list[str]) -> None:
+        """Start to consume all queues, or fail before a message is taken.
+
+        A refusal closes the channel, which returns the messages of the other queues, and a quorum queue drops a message
+        that returns too often.  A missing permission or another program's exclusive consumer shows only when the hub
+        tries to consume, so such a queue comes first in every later attempt.
+        """
+
+        def deliver(name: str, _: Any, method: Any, properties: Any, body: bytes) -> None:
+            session.received.put((name, method.delivery_tag, properties, body))
+
+        for name in names:
+            session.call("queue_declare", queue=name, passive=True)
+        session.call("basic_qos", prefetch_count=self.settings.prefetch)
+        cancelled = "a queue was deleted or has moved"
+        session.run(lambda channel: channel.add_on_cancel_callback(lambda _: session.fail(cancelled)))
+        for name in sorted(names, key=lambda name: (self.system.name, name) not in self._refused):
+            try:
+                session.call("basic_consume", queue=name, on_message_callback=partial(deliver, name))
+            except Unavailable:
+                self._refused.add((self.system.name, name))
+                raise
+            self._refused.discard((self.system.name, name))
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         results, outgoing = [Result() for _ in writes], {}
