@@ -2,6 +2,7 @@
 
 import json
 from contextlib import contextmanager
+from itertools import islice
 from unittest import mock
 
 import pytest
@@ -24,6 +25,11 @@ from tests.hub.connectors.messaging import (
     write,
 )
 from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
+
+# isort: split
+from crdtsync.hub.connectors.kafka import reader
+from crdtsync.hub.connectors.kafka.offsets import IDENTITIES
+from crdtsync.hub.connectors.kafka.reader import Reader
 
 # ruff: noqa: F811
 
@@ -109,6 +115,96 @@ def test_an_offset_that_is_gone_is_reported(connect):
     assert oldest.data == {"id": "oldest"}
 
 
+def stored(position):
+    return codec.unpack(codec.pack(position))
+
+
+def as_released(position):
+    return {name: offsets for name, offsets in position.items() if name != IDENTITIES}
+
+
+def produce_singly(kafka, topic, keys, **more):
+    for key in keys:
+        kafka.produce(topic, record(key, **more))
+
+
+@pytest.mark.parametrize(
+    ("known_by", "keys", "report"),
+    [
+        ("id", "vwxyz", "deleted and created again"),
+        ("id", "z", "deleted and created again"),
+        ("checksum", "vwxyz", "other messages before offset 2"),
+        ("timestamp", "vwxyz", "other messages before offset 2"),
+    ],
+)
+def test_a_topic_that_was_created_again_is_read_from_its_beginning(kafka, connect, monkeypatch, known_by, keys, report):
+    if known_by == "checksum":
+        monkeypatch.setattr(Reader, "_topic_id", lambda *_: "")
+    topic = kafka.topic()
+    file = text(kafka.address, flow("in", topic))
+    produce_singly(kafka, topic, "ab", timestamp=2_000_000)
+    source = connect(file)
+    old, position = read(source.stream(None), 2)
+    source.close()
+    kafka.recreate(topic)
+    produce_singly(kafka, topic, keys, timestamp=3_000_000 if known_by == "timestamp" else 1_000_000)
+    position = as_released(position) if known_by == "timestamp" else position
+    (loss, *new), _ = read(connect(file).stream(stored(position)), 1 + len(keys))
+    assert report in loss.error
+    assert [event.data["id"] for event in new] == list(keys)
+    assert old[-1].version < new[0].version
+
+
+def test_a_topic_whose_id_changes_while_it_is_read(kafka, connect, monkeypatch):
+    topic = kafka.topic()
+    produce_singly(kafka, topic, "ab")
+    pages = connect(text(kafka.address, flow("in", topic), settings='refresh = "1ms"')).stream(None)
+    read(pages, 2)
+    monkeypatch.setattr(Reader, "_topic_id", lambda *_: "another")  # librdkafka crashes if Tansu deletes it now
+    page = next(page for page in islice(pages, 100) if page.events)
+    assert [(gap.resource, "created again" in gap.reason) for gap in page.gaps] == [("", True)]
+    assert [event.data["id"] for event in read(pages, 2)[0]] == ["a", "b"]
+
+
+def test_the_backlog_is_what_the_partitions_still_hold(kafka, connect, monkeypatch):
+    monkeypatch.setattr(reader, "PAGE_SIZE", 2)
+    topic = kafka.topic()
+    produce_singly(kafka, topic, "abcde")
+    pages, left = connect(text(kafka.address, flow("in", topic))).stream(None), 5
+    for page in islice(pages, 200):
+        left -= len(page.events)
+        assert not page.events or page.backlog.size == left
+        if not left:
+            break
+    assert left == 0
+
+
+def test_a_released_position_resumes_without_a_report(kafka, connect):
+    topic = kafka.topic()
+    file = text(kafka.address, flow("in", topic))
+    kafka.produce(topic, record("a"), record("b"))
+    _, position = read(connect(file).stream(None), 2)
+    kafka.produce(topic, record("c"))
+    for each in (position, as_released(position)):
+        assert [event.data for event in read(connect(file).stream(stored(each)), 1)[0]] == [{"id": "c"}]
+
+
+@pytest.mark.parametrize("unread", [0, 1])
+def test_retention_is_reported_only_if_it_took_unread_messages(connect, unread):
+    with mock_cluster() as (producer, address):
+        for number in range(8):  # the mock keeps 5 MiB
+            producer.produce("topic", json.dumps({"id": number, "fill": "x" * 900_000}), partition=0)
+            producer.flush(30)
+        source = connect(text(address, flow("in", "topic")))
+        oldest = read(source.stream(None), 1)[0][0].data["id"]
+        source.close()
+        events, _ = read(source.stream({"topic": {0: [oldest - unread, 1.0]}}), 1 + unread)
+        source.close()
+    assert oldest > 1
+    assert sum("raise the topic's retention" in event.error for event in events) == unread
+    assert events[unread].data["id"] == oldest
+
+
 def test_a_missing_topic(kafka, connect):
     source = connect(text(kafka.address, flow("in", "missing"), flow("out", kafka.topic())))
     assert [problem.flow.resource for problem in source.check()] == ["missing"]
@@ -125,6 +221,26 @@ def test_tls_and_sasl_reach_the_client(connect):
     assert (given["security.protocol"], given["sasl.mechanism"]) == ("sasl_ssl", "SCRAM-SHA-512")
     with pytest.raises(Unavailable, match=r"ssl\.ca\.location"):
         write(sink, change("a"))
+
+
+@pytest.mark.parametrize(
+    ("settings", "protocol", "mechanism"),
+    [
+        ('tls = true\nproperties = { "sasl.mechanisms" = "PLAIN" }', "sasl_ssl", "PLAIN"),
+        ('properties = { "security.protocol" = "SASL_SSL", "sasl.mechanisms" = "PLAIN" }', "sasl_ssl", "PLAIN"),
+        ('properties = { "security.protocol" = "SASL_PLAINTEXT" }', "sasl_plaintext", None),
+        ('tls = true\nproperties = { "security.protocol" = "PLAINTEXT" }', "ssl", None),
+        (
+            'username = "a"\npassword = "b"\nproperties = { "sasl.mechanisms" = "SCRAM-SHA-256" }',
+            "sasl_plaintext",
+            "SCRAM-SHA-256",
+        ),
+    ],
+)
+def test_properties_turn_tls_and_sasl_on_but_never_off(connect, settings, protocol, mechanism):
+    given = connect(text("127.0.0.1:1", flow("out", "topic"), settings=settings)).connection.open(dict, {}, {})
+    assert (given["security.protocol"], given.get("sasl.mechanism")) == (protocol, mechanism)
+    assert "sasl.mechanisms" not in given
 
 
 @pytest.mark.parametrize(

@@ -45,6 +45,11 @@ class Tansu(Server):
         client.create_topics([admin.NewTopic(name, partitions, 1)])[name].result(30)
         return name
 
+    def recreate(self, name):
+        client = admin.AdminClient(self.client)
+        client.delete_topics([name])[name].result(30)
+        self.topic(name)
+
     def produce(self, topic, *messages):
         """Each message is a dict of arguments for `Producer.produce`, such as key, value and headers."""
         producer = confluent_kafka.Producer({**self.client, "partitioner": "murmur2_random"})

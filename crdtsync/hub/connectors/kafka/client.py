@@ -16,6 +16,8 @@ from crdtsync.hub.units import Seconds
 
 T = TypeVar("T")
 
+MECHANISM, MECHANISM_ALIAS = "sasl.mechanism", "sasl.mechanisms"  # librdkafka takes both
+
 
 class ClientSettings(Table, kw_only=True):
     bootstrap_servers: Annotated[str, about("The brokers as `host:port`, separated by commas.")] = ""
@@ -48,14 +50,23 @@ class ClientSettings(Table, kw_only=True):
         if any("://" in server for server in servers):
             raise ValueError("Write `bootstrap_servers` as host:port, without a scheme. For TLS set tls = true")
         hosts = [(server.rpartition(":")[0] or server).strip("[]") for server in servers]
-        if not (self.tls or self.insecure or all(map(is_loopback, hosts))):
+        encrypted = self.security_protocol.endswith("ssl")
+        if not (encrypted or self.insecure or all(map(is_loopback, hosts))):
             raise ValueError("`bootstrap_servers` is beyond this machine. Set tls = true, or insecure = true")
-        if not self.tls and (self.ca_file or self.cert_file):
+        if not encrypted and (self.ca_file or self.cert_file):
             raise ValueError("Certificates are used only with TLS. Set tls = true")
         if bool(self.cert_file) != bool(self.key_file):
             raise ValueError("Set both cert_file and key_file")
         if bool(self.username) != bool(self.password):
             raise ValueError("Set both username and password")
+
+    @property
+    def security_protocol(self) -> str:
+        """SASL is on if anything asks for it, and TLS likewise.  `properties` can never turn either off."""
+        asked = str(self.properties.get("security.protocol", "")).lower()
+        has_mechanism = MECHANISM in self.properties or MECHANISM_ALIAS in self.properties
+        sasl = bool(self.username) or has_mechanism or asked.startswith("sasl_")
+        return ("sasl_" if sasl else "") + ("ssl" if self.tls or asked.endswith("ssl") else "plaintext")
 
 
 class Connection:
@@ -66,16 +77,19 @@ class Connection:
         self.last_error, self.down = "", False
 
     def open(self, client: Callable[[dict[str, Any]], T], defaults: dict[str, Any], fixed: dict[str, Any]) -> T:
-        """The user's `properties` override `defaults`, but neither `fixed` nor the security settings."""
+        """The user's `properties` override `defaults`, but not `fixed`.  They cannot weaken the security."""
         settings = self.settings
         config = {"client.id": "crdtsync", "log_level": 0, **defaults, **settings.properties, **fixed}
         files = {"ca": settings.ca_file, "certificate": settings.cert_file, "key": settings.key_file}
         config |= {f"ssl.{name}.location": str(self.folder / path) for name, path in files.items() if path}
+        if MECHANISM_ALIAS in config:
+            config[MECHANISM] = config.pop(MECHANISM_ALIAS)
         if settings.username:
-            config["sasl.mechanism"] = settings.sasl_mechanism
+            config.setdefault(MECHANISM, settings.sasl_mechanism)
+            if settings.sasl_mechanism != "PLAIN":  # not the default, so it was chosen
+                config[MECHANISM] = settings.sasl_mechanism
             config["sasl.username"], config["sasl.password"] = settings.username, settings.password
-        sasl = "sasl_" if "sasl.mechanism" in config else ""
-        config["security.protocol"] = sasl + ("ssl" if settings.tls else "plaintext")
+        config["security.protocol"] = settings.security_protocol
         try:
             return client({**config, "bootstrap.servers": settings.bootstrap_servers, "error_cb": self._note})
         except KafkaException as error:
