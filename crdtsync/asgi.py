@@ -3,6 +3,7 @@
 Health checks, metrics, webhooks and the API all use it. It adds the limits that uvicorn lacks: on the size of a
 request's head, and on how long a client may stay silent or leave a response unread. At the connection limit it drops
 those that have waited longest for their clients, so that idle connections cannot lock out a health check.
+It speaks only HTTP/1.1, and serves a request that offers another protocol as if the offer were not there.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ def missing_package(error: ImportError) -> ConfigError:
 
 
 try:
+    import httptools
     import uvicorn
     from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 except ImportError as missing:
@@ -133,6 +135,7 @@ class _Connection(HttpToolsProtocol):
 
     _head_bytes: int | None = 0  # received of the next request's head; None while a body is arriving
     _unsent = 0  # bytes in the write buffer at the last sweep
+    _plain_head = b""  # of a request that offers an upgrade, without the offer, until it is parsed again
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self._since = time.monotonic()  # of the last progress
@@ -153,9 +156,31 @@ class _Connection(HttpToolsProtocol):
     def data_received(self, data: bytes) -> None:
         if self._head_bytes is not None:
             self._head_bytes += len(data)
-        super().data_received(data)
+        super().data_received(b"")  # ends the wait between requests
+        self._parse(data)
         if self._head_bytes is not None and self._head_bytes > HEAD_BYTES_MAX and not self.transport.is_closing():
             super().send_400_response(f"The request line and headers exceed {HEAD_BYTES_MAX:,} bytes.\n")
+
+    def _parse(self, data: bytes) -> None:
+        """The parser skips the body of a request with `Upgrade`, which Java's HttpClient sends to every http:// URL."""
+        while data:
+            try:
+                self.parser.feed_data(data)
+                return
+            except httptools.HttpParserError:
+                self.send_400_response("")
+                return
+            except httptools.HttpParserUpgrade as upgrade:
+                if not self._plain_head:  # CONNECT, after which nothing is HTTP
+                    return
+                data, self._plain_head = self._plain_head + data[upgrade.args[0] :], b""
+                self.parser = httptools.HttpRequestParser(self)
+                self.parser.set_dangerous_leniencies(lenient_data_after_close=True)  # as uvicorn does
+
+    def _head_without_upgrade(self) -> bytes:
+        start = b"%s %s HTTP/%s" % (self.parser.get_method(), self.url, self.parser.get_http_version().encode())
+        headers = [name + b": " + value for name, value in self.headers if name != b"upgrade"]
+        return b"\r\n".join([start, *headers, b"", b""])
 
     def send_400_response(self, msg: str) -> None:
         """Name the usual causes of a request that cannot be parsed."""
@@ -173,11 +198,15 @@ class _Connection(HttpToolsProtocol):
 
     def on_headers_complete(self) -> None:
         self._head_bytes = None
-        super().on_headers_complete()
+        if self.parser.should_upgrade() and self.parser.get_method() != b"CONNECT":
+            self._plain_head = self._head_without_upgrade()
+        else:
+            super().on_headers_complete()
 
     def on_message_complete(self) -> None:
         self._head_bytes = 0
-        super().on_message_complete()
+        if not self._plain_head:
+            super().on_message_complete()
 
     def on_response_complete(self) -> None:
         self._since = time.monotonic()

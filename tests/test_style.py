@@ -28,6 +28,7 @@ ARROWS = {
     "portable": set(),
     "threads": set(),
     "asgi": {"errors", "config"},
+    "content_coding": set(),
     "version": set(),
     "config": {"errors", "bounds"},
     "keywords": {"config"},
@@ -66,8 +67,8 @@ ARROWS = {
     "testing.connectors": LEAVES | {"__init__", "hub"},
     "files": LEAVES,
     "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
-    "hub": LEAVES | {"asgi", "__init__", "files"},  # of the store, the public API only
-    "web": PUBLIC | {"asgi", "hub", "replication.peers"},
+    "hub": LEAVES | {"asgi", "content_coding", "__init__", "files"},  # of the store, the public API only
+    "web": PUBLIC | {"asgi", "content_coding", "hub", "replication.peers"},
     "daemon": PUBLIC | {"asgi", "hub", "web", "transport.descriptors"},
     "cli": PUBLIC
     | {

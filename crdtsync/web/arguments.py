@@ -10,6 +10,7 @@ from urllib.parse import parse_qs, unquote
 import msgspec
 from starlette.requests import ClientDisconnect, Request
 
+from crdtsync import content_coding
 from crdtsync.errors import InvalidValue
 from crdtsync.rows import jsonform
 from crdtsync.web.failures import HttpError, bad_request
@@ -22,7 +23,7 @@ QUERY_FIELDS_MAX = 100
 
 
 async def read_body(route: Route, request: Request) -> bytes:
-    """Return the body of a request, which must be JSON, or b"" if the route takes none. Raises HttpError."""
+    """Return the unpacked body of a request, which must be JSON, or b"" if the route takes none. Raises HttpError."""
     if not any(parameter.source == "body" for parameter in route.parameters):
         return b""
     if request.headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
@@ -39,7 +40,10 @@ async def read_body(route: Route, request: Request) -> bytes:
                     raise HttpError(413, "BatchTooLarge", f"The body exceeds {most:,} bytes.", "Send less at a time.")
     except (TimeoutError, ClientDisconnect):
         raise HttpError(408, "BadRequest", f"The body did not arrive within {BODY_SECONDS} seconds.") from None
-    return bytes(body)
+    try:
+        return content_coding.unpack(bytes(body), request.headers.get("content-encoding", ""), most)
+    except content_coding.BadBody as error:
+        raise HttpError(error.status, "BatchTooLarge" if error.status == 413 else "BadRequest", str(error)) from None
 
 
 def arguments(route: Route, request: Request, body: bytes) -> dict[str, Any]:

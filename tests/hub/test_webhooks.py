@@ -1,8 +1,11 @@
 """The HTTP side of webhooks.  Signatures are tested with the connectors."""
 
 import asyncio
+import gzip
+import json
 import socket
 from types import SimpleNamespace
+from uuid import uuid4
 
 import pytest
 import urllib3
@@ -10,9 +13,12 @@ import urllib3
 import crdtsync
 from crdtsync.errors import ListenFailed
 from crdtsync.hub import parse, state
+from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.hub.inbound import inbox, webhooks
 from crdtsync.hub.pipeline import Pipeline
-from tests.hub.helpers import flow, ready, system, until
+from tests.hub.connectors.messaging import flow as http_flow
+from tests.hub.connectors.messaging import hub_file
+from tests.hub.helpers import flow, ready, rows, system, until
 
 
 def text(settings="", listen="127.0.0.1:0"):
@@ -65,7 +71,7 @@ def pipeline(systems):
         yield Pipeline(node, parse(text()))
 
 
-async def status_of(app, body):
+async def status_of(app, body, **scope):
     """Send a request to the ASGI application.  Without a body, the client stays silent."""
 
     async def receive():
@@ -75,7 +81,7 @@ async def status_of(app, body):
         sent.append(message)
 
     sent = []
-    await app({"path": "/hooks/shop", "method": "POST", "headers": [], "query_string": b""}, receive, send)
+    await app({"path": "/hooks/shop", "method": "POST", "headers": [], "query_string": b""} | scope, receive, send)
     return sent[0]["status"]
 
 
@@ -124,3 +130,34 @@ def test_the_inbox_waits_a_bounded_time_while_the_receiver_is_busy(pipeline, mon
 def test_a_port_in_use_is_reported(hub, systems):
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ListenFailed, match="hub cannot listen"):
         hub(text(listen=f"127.0.0.1:{taken.getsockname()[1]}"))
+
+
+SIGNED = hub_file("http", 'webhook_secret = "secret"', http_flow("in"))
+
+
+def post_signed(running, body, signed, **headers):
+    return post(running, "/hooks/outside", body=body, headers=sign("secret", uuid4().hex, signed) | headers)
+
+
+def test_a_compressed_webhook_may_be_signed_before_or_after_compression(hub):
+    running, coding = hub(SIGNED.replace("[hub]", "[hub]\nbody_bytes_max = 1000")), {"content-encoding": "gzip"}
+    first, second = b'{"id": "a", "n": 1}', gzip.compress(b'{"id": "b", "n": 2}')
+    assert post_signed(running, gzip.compress(first), first, **coding).status == 200
+    assert post_signed(running, second, second, **coding).status == 200
+    assert post_signed(running, second, first, **coding).status == 401
+    large = first + b" " * 1000
+    assert post_signed(running, gzip.compress(large), large, **coding).status == 413
+    until(lambda: [running.node.get(f"product:{key}") for key in "ab"] == [{"n": 1}, {"n": 2}])
+    assert not rows(running, state.DEAD_LETTERS)
+
+
+def test_one_webhook_cannot_overfill_the_inbox():
+    def status(count):
+        body = json.dumps([{"id": number} for number in range(count)]).encode()
+        headers = [(name.encode(), value.encode()) for name, value in sign("secret", "a", body).items()]
+        return asyncio.run(status_of(app, body, path="/hooks/outside", headers=headers))
+
+    with crdtsync.open(None) as node:
+        app = webhooks.WebhookApp(Pipeline(node, parse(SIGNED.replace("[hub]", "[hub]\ninbox_max = 5"))))
+        assert [status(count) for count in (6, 3, 3, 2, 1)] == [413, 200, 503, 200, 503]
+        app.inbox.close()

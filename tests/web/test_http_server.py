@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import gzip
 import re
 import shutil
+import socket
 import subprocess
 import threading
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -39,6 +42,45 @@ def test_the_openapi_document_is_valid_and_describes_the_responses(node: Node) -
             content = document["paths"][f"/api/v1/{path}"]["get"]["responses"]["200"]["content"]
             schema = content["application/json"]["schema"] | {"components": document["components"]}
             jsonschema.validate(ok(api.get(path.format(key="k"))), schema)
+
+
+OFFER = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n"
+
+
+@pytest.mark.parametrize("piece", [10_000, 7])
+def test_an_offer_of_another_protocol_is_ignored(node: Node, piece: int) -> None:
+    head = b"PUT /api/v1/keys/%s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n" + OFFER
+    sent = head % b"a" + b'Content-Length: 5\r\n\r\n"one"'
+    sent += head % b"b" + b'Transfer-Encoding: chunked\r\n\r\n5\r\n"two"\r\n0\r\n\r\n'
+    sent += b"GET /livez HTTP/1.1\r\nConnection: close, upgrade\r\nUpgrade: websocket\r\n\r\n"
+    with served(node) as api, socket.create_connection(("127.0.0.1", api.base_url.port), 30) as connection:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for start in range(0, len(sent), piece):
+            connection.sendall(sent[start : start + piece])
+        answers = b"".join(iter(lambda: connection.recv(65536), b""))
+    assert re.findall(rb"HTTP/1.1 (\d+)", answers) == [b"200"] * 3
+    assert (node.get("a"), node.get("b")) == ("one", "two")
+
+
+def test_a_compressed_body_is_unpacked_within_the_limit(node: Node) -> None:
+    with served(node) as api:
+
+        def put(coding: str, body: bytes) -> int:
+            headers = {"content-type": "application/json", "content-encoding": coding}
+            return api.put("keys/k", content=body, headers=headers).status_code
+
+        accepted = [
+            ("gzip", gzip.compress(b'"one"'), "one"),
+            ("X-GZIP", gzip.compress(b'"t') + gzip.compress(b'wo"'), "two"),
+            ("deflate", zlib.compress(b'"three"'), "three"),
+            ("deflate", zlib.compress(b'"raw"', wbits=-15), "raw"),
+            ("utf-8", b'"plain"', "plain"),
+        ]
+        for coding, body, value in accepted:
+            assert (put(coding, body), node.get("k")) == (200, value)
+        assert put("gzip", gzip.compress(b" " * (5 << 20) + b"1")) == 413
+        assert put("gzip", gzip.compress(b'"cut"')[:-4]) == 400
+        assert put("br", b"\x0b\x00") == 415
 
 
 def test_the_reference_lists_every_route() -> None:

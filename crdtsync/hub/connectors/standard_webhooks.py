@@ -17,14 +17,24 @@ def key_of(secret: str) -> bytes:
     """The HMAC key: the base64 after `whsec_`, or else the secret's own bytes.  Raises ValueError."""
     if not secret.startswith(PREFIX):
         return secret.encode()
-    try:
-        text = secret.removeprefix(PREFIX).rstrip("=")
-        key = base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
-    except ValueError:
-        key = b""
-    if not key:
+    if not (key := _from_base64(secret.removeprefix(PREFIX))):
         raise ValueError(f"A secret that starts with {PREFIX} must continue in base64: openssl rand -base64 32")
     return key
+
+
+def _from_base64(text: str) -> bytes:
+    """Empty if the text is not base64."""
+    text = text.rstrip("=")
+    try:
+        return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
+    except ValueError:
+        return b""
+
+
+def _accepted_keys(secret: str) -> list[bytes]:
+    """Senders differ on a secret without the prefix: Debezium Server decodes it as base64, and others do not."""
+    decoded = b"" if secret.startswith(PREFIX) else _from_base64(secret)
+    return [key_of(secret), decoded] if decoded.strip(b"\0") else [key_of(secret)]  # to HMAC, zeros are no key
 
 
 def sign(secret: str, id: str, body: bytes, *, now: float | None = None) -> dict[str, str]:
@@ -40,7 +50,9 @@ class Verifier:
     """Accepts a signature made with any of the secrets, so that they can be rotated."""
 
     def __init__(self, secrets: str | Sequence[str]) -> None:
-        keys = map(key_of, [secrets] if isinstance(secrets, str) else secrets)
+        keys = [
+            key for secret in ([secrets] if isinstance(secrets, str) else secrets) for key in _accepted_keys(secret)
+        ]
         self.macs = [hmac.new(key, digestmod=hashlib.sha256) for key in keys if key]
 
     def refusal(self, headers: Mapping[str, str], body: bytes, *, now: float | None = None) -> str:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from dataclasses import replace
 from typing import Any
 from urllib.parse import parse_qsl
 
-from crdtsync import errors, threads
+from crdtsync import content_coding, errors, threads
 from crdtsync.asgi import Message, Receive, Send
 from crdtsync.hub import jsontext
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.connector import Receipt, Request
+from crdtsync.hub.connector import Connector, Receipt, Request
 from crdtsync.hub.connector_faults import ConnectorBug, check_receipt, describe
 from crdtsync.hub.logs import queues
 from crdtsync.hub.pipeline import Pipeline
@@ -174,14 +175,18 @@ class WebhookApp:
 
     async def _receive(self, system: str, request: Request) -> Receipt:
         try:
-            receipt = self._connectors[system].receive(request)
+            receipt = self._translate(self._connectors[system], request)
             check_receipt(receipt)
+            if (count := len(receipt.events)) > (most := self._settings.inbox_max):
+                return _refusal(413, f"The request has {count:,} events; inbox_max is {most:,}. Send fewer at a time.")
             for event in receipt.events:
                 if event.time is None:  # its only order is that of arrival
                     event.time = self._last_time = max(time.time(), self._last_time + 1e-6)
             tracing = self._pipeline.spans
             spans = tracing.request(system, request.headers, receipt.events) if tracing else None
             packed = spans.packed() if spans else [queues.pack_event(event) for event in receipt.events]
+        except content_coding.BadBody as error:
+            return _refusal(error.status, str(error))
         except queues.TooLarge as error:
             return _refusal(413, str(error))
         except ConnectorBug as error:
@@ -196,10 +201,24 @@ class WebhookApp:
             spans.end(receipt.status)
         return receipt
 
+    def _translate(self, connector: Connector, request: Request) -> Receipt:
+        """Give a request to its connector, with the body unpacked.  Raises BadBody."""
+        if "content-encoding" not in request.headers:
+            return connector.receive(request)
+        headers = dict(request.headers)
+        body = content_coding.unpack(request.body, headers.pop("content-encoding"), self._settings.body_bytes_max)
+        if body is request.body:
+            return connector.receive(request)
+        headers["content-length"] = str(len(body))
+        receipt = connector.receive(replace(request, headers=headers, body=body, compressed=request.body))
+        if receipt.status in (401, 403):  # a connector may check a signature of the sent bytes, and unpack them itself
+            return connector.receive(request)
+        return receipt
+
     async def _keep(self, system: str, packed: list[bytes], receipt: Receipt) -> Receipt:
         """Return the receipt once its events are on disk, or else a refusal."""
         if packed or receipt.poll:
-            if self.inbox.depths.get(system, 0) >= self._settings.inbox_max:
+            if self.inbox.depths.get(system, 0) + max(len(packed), 1) > self._settings.inbox_max:
                 return _refusal(503, "The inbox is full. Send it again later.")
             try:
                 await self.inbox.add(system, packed, receipt.poll)

@@ -91,3 +91,10 @@ def test_signatures_are_verified():
     assert "whole seconds" in verifier.refusal({**headers, "webhook-timestamp": "9" * 400}, b"body")
     assert "Send the headers" in verifier.refusal({}, b"body")
     assert "does not match" in standard_webhooks.Verifier("").refusal(standard_webhooks.sign("", "a", b""), b"")
+
+
+def test_a_secret_without_the_prefix_is_accepted_as_text_and_as_base64():
+    verifier = standard_webhooks.Verifier("b2xkIHNlY3JldA==")
+    for senders in ("b2xkIHNlY3JldA==", "whsec_b2xkIHNlY3JldA=="):
+        assert verifier.refusal(standard_webhooks.sign(senders, "a", b"body"), b"body") == ""
+    assert "does not match" in verifier.refusal(standard_webhooks.sign("", "a", b"body"), b"body")

@@ -30,4 +30,6 @@ class Gate:
         reason = "Send the system's webhook_token as Authorization: Bearer TOKEN."
         if self.verifier.macs:
             reason = self.verifier.refusal(request.headers, request.body)
+            if reason and request.compressed:  # senders differ on whether they sign before or after compressing
+                reason = self.verifier.refusal(request.headers, request.compressed)
         return Receipt(status=401, body=reason.encode()) if reason else None
