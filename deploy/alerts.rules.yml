@@ -19,7 +19,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is not accepting writes."
-          action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, or its WAL has failed."
+          action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, its disk is full, or its WAL has failed."
           runbook: docs/guide/runbooks.md#crdtsyncnodenotready
 
       - alert: CrdtsyncNodeSuperseded

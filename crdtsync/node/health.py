@@ -43,4 +43,6 @@ def health(resources: Resources, local: LocalReplica, network: Network | None) -
         unready.append(reason)
     if resources.store.wal.failure():
         unready.append("The write-ahead log cannot be written.")
+    if resources.store.writes.is_out_of_room():
+        unready.append("The disk is full, so writes are refused. Free some space, or enlarge the volume.")
     return Health(not failures, not failures and not unready, (*failures, *unready))

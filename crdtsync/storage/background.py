@@ -91,6 +91,8 @@ class Background:
                 raise
             self._flusher.stopping.wait()  # the WAL accepts no writes until the store is reopened
         except CrdtsyncError:  # no space for the next segment, or the store is closed; everything is synced
+            if store.wal.is_out_of_room():
+                store.wal.appended.set()  # try again after the pause, so that the node becomes ready without a write
             raise
         except Exception:
             store.wal.appended.set()  # retry the sync in the next round even if nothing else is written

@@ -123,6 +123,12 @@ class LocalWrites:
         elif self._checkpointer.running:
             core.changed.wait(LONGEST_DELAY * (core.dirty - start) / (limit - start))
 
+    def is_out_of_room(self) -> bool:
+        """Return whether writes are being refused because the disk is full. Takes no lock."""
+        core = self._core
+        no_table_room = core.dirty >= core.config.dirty_bytes_max and isinstance(self._checkpointer.error, DiskFull)
+        return no_table_room or core.wal.is_out_of_room()
+
     def _wait_for_room(self) -> None:
         """Block until a checkpoint has made room. Waiting releases the lock."""
         core = self._core

@@ -88,7 +88,7 @@ tests:
               runbook: "docs/guide/runbooks.md#crdtsyncnodegone"
       - eval_time: 6m
         alertname: CrdtsyncNodeNotReady
-        exp_alerts: [{exp_labels: {severity: critical, instance: b}, exp_annotations: {summary: "b is not accepting writes.", action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, or its WAL has failed.", runbook: "docs/guide/runbooks.md#crdtsyncnodenotready"}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: b}, exp_annotations: {summary: "b is not accepting writes.", action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, its disk is full, or its WAL has failed.", runbook: "docs/guide/runbooks.md#crdtsyncnodenotready"}}]
       - eval_time: 2m
         alertname: CrdtsyncNodeSuperseded
         exp_alerts: [{exp_labels: {severity: critical, instance: b, state: superseded}, exp_annotations: {summary: "b was superseded by a newer incarnation of the same node; its writes do not replicate.", action: "Decide which of the two data directories is correct and stop the other node. This node's writes replicate once it is restarted as the only one.", runbook: "docs/guide/runbooks.md#crdtsyncnodesuperseded"}}]

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from pathlib import Path
+from unittest import mock
 
 import pytest
 
 import crdtsync
 from crdtsync import Node, asgi
-from crdtsync.errors import ConfigError, InsecureAddress, ListenFailed, Misuse
+from crdtsync.errors import ConfigError, DiskFull, InsecureAddress, ListenFailed, Misuse
+from crdtsync.storage.wal.mmap_disk import PlainDisk
 from crdtsync.web.metrics import MetricsServer, probes
 from tests.system.integration.waiting import until
 from tests.web.reading import get
@@ -69,6 +73,18 @@ def test_head_has_no_body_and_other_methods_are_refused(server: MetricsServer) -
     assert get(server, "/metrics", "HEAD")[::2] == (200, "")
     for method in ("POST", "PUT", "DELETE", "OPTIONS", "TRACE"):
         assert get(server, "/metrics", method)[0] == 501
+
+
+def test_a_node_with_a_full_disk_is_not_ready_until_there_is_room(tmp_path: Path) -> None:
+    full = mock.patch.object(PlainDisk, "create", side_effect=DiskFull("There is no room on the disk."))
+    with crdtsync.open(tmp_path) as node, MetricsServer(node, "127.0.0.1:0") as server:
+        with full:
+            with pytest.raises(DiskFull):
+                for number in range(1000):
+                    node.lwwregister(f"k{number}").set(os.urandom(200_000))
+            status, _, text = get(server, "/readyz")
+            assert (status, "The disk is full" in text, get(server, "/livez")[0]) == (503, True, 200)
+        until(lambda: get(server, "/readyz")[0] == 200, 30)  # without another write
 
 
 def test_readyz_reports_why_a_node_is_not_ready(node: Node, own_server: MetricsServer) -> None:

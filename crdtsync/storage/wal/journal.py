@@ -73,6 +73,7 @@ class Journal:
         self._filled = 0  # bytes of records in this incarnation's earlier segments
         self._torn = False  # an interrupted write may have left bytes after the last record
         self.failed = ""  # why the WAL accepts no more writes; empty while it does
+        self.out_of_room = False  # a write was refused for lack of a next segment, and there still is none
         self.ahead = False  # the memtables may lack a record of the WAL, so they must not be checkpointed
         self.tail = WalTail(record, seed, synced)
         self._number = number - 1
@@ -171,7 +172,13 @@ class Journal:
 
     def _activate(self) -> None:
         """Turn the spare segment into the current one."""
-        self.prepare()
+        try:
+            self.prepare()
+        except DiskFull:
+            self.out_of_room = True
+            self._appended.set()  # the flusher keeps trying, because a node that is not ready may get no more writes
+            raise
+        self.out_of_room = False
         spare = self._spare
         assert spare is not None
         number = self._number + 1
@@ -221,11 +228,11 @@ class Journal:
         except OSError as error:
             segment.close()
             raise _segment_error(error) from error
-        self._spare = segment
+        self._spare, self.out_of_room = segment, False
 
     def wants_spare(self) -> bool:
-        """Return whether the current segment is half full and has no successor yet."""
-        return self._spare is None and not self.failed and 2 * self.tail.offset > self._size
+        """Return whether the current segment has no successor yet, and is half full or too full for a write."""
+        return self._spare is None and not self.failed and (2 * self.tail.offset > self._size or self.out_of_room)
 
     def unsynced_bytes(self) -> int:
         """Return the approximate number of bytes that the next sync has to write."""

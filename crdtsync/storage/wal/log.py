@@ -275,6 +275,11 @@ class WriteAheadLog:
             except OSError as error:
                 raise self.journal.fail(error) from error
 
+    def is_out_of_room(self) -> bool:
+        """Return whether writes are being refused because the disk has no room for the next segment."""
+        journal = self._journal
+        return journal is not None and journal.out_of_room
+
     def prepare(self) -> None:
         """Create the next segment ahead of time, so that a full disk is noticed early.
 
