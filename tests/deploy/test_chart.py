@@ -192,3 +192,24 @@ def test_the_chart_matches_the_image():
 def test_bad_values_are_rejected(value, message):
     done = subprocess.run([helm(), "template", CHART, "--set", value], capture_output=True, text=True, timeout=PATIENCE)
     assert done.returncode != 0 and message in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("values", "affinity"),
+    [
+        ("service.type=ClusterIP", "ClientIP"),
+        ("service.type=LoadBalancer", "None"),
+        ("service.type=LoadBalancer,service.sessionAffinity=ClientIP", "ClientIP"),
+        ("service.sessionAffinity=None", "None"),
+    ],
+)
+def test_a_load_balancer_has_session_affinity_only_on_request(values, affinity):
+    assert render(f"--set={values}")["Service", "crdtsync"]["spec"]["sessionAffinity"] == affinity
+
+
+def test_the_pods_can_have_a_service_account():
+    def pod(*flags):
+        return render(*flags)["StatefulSet", "crdtsync"]["spec"]["template"]["spec"]
+
+    assert "serviceAccountName" not in pod()
+    assert pod("--set=serviceAccountName=hub")["serviceAccountName"] == "hub"

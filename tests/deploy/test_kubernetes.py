@@ -22,6 +22,7 @@ EVERYTHING = {
     "imagePullSecrets": [{"name": "pull"}],
     "persistence": {"size": "1Ti", "storageClassName": "fast"},
     "service": {"type": "LoadBalancer", "annotations": {"a": "b"}},
+    "serviceAccountName": "hub",
     "bindAddress": "[::]",
     "extraEnv": [{"name": "A", "value": "b"}],
     "extraVolumes": [{"name": "more", "emptyDir": {}}],

@@ -35,6 +35,11 @@ persistence:
 service:
   type: ClusterIP
   annotations: {}
+  # ClientIP or None. Empty: ClientIP, except for a LoadBalancer, since the default controller on AWS refuses that.
+  sessionAffinity: ""
+
+# An existing ServiceAccount for the pods, such as one with an IAM role for SQS. Empty: the namespace's default.
+serviceAccountName: ""
 
 resources:
   requests: {cpu: 500m, memory: 1Gi}

@@ -10,7 +10,7 @@ metadata:
 spec:
   type: {{ .Values.service.type }}
   # Logins, and the request ids that make retries safe, are kept by one node.
-  sessionAffinity: ClientIP
+  sessionAffinity: {{ .Values.service.sessionAffinity | default (ternary "None" "ClientIP" (eq .Values.service.type "LoadBalancer")) }}
   selector: {{- include "crdtsync.selector" . | nindent 4 }}
   ports:
     - {name: clients, port: 7410, targetPort: clients}
