@@ -113,6 +113,9 @@ class CsvTable(Table):
     def notes(self) -> list[str]:
         return self._text.notes() + (self._grid.notes() if self._grid else [])
 
+    def warnings(self) -> list[str]:
+        return self._grid.warnings() if self._grid else []
+
 
 def _head(lines: Iterator[Line]) -> Iterator[Line]:
     """The lines among which the header is."""

@@ -7,11 +7,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from crdtsync.files.escaping import unescape
-from crdtsync.files.table import FENCE, Layout, Mark, Reading, Row, folded, name_columns
+from crdtsync.files.table import FENCE, Layout, Mark, Reading, Row, check_blank_run, folded, name_columns
 
 HEADER_WITHIN = 30  # rows
 TOTALS = "a totals row"
 TOTALS_LABEL = re.compile(r"(Grand |GRAND )?(Totals?|TOTALS?):?|Grand total|Sum|SUM|Summe|Gesamt|Totale|Totaal")
+WARNINGS_MAX = 5
+LINE_BREAK = re.compile(r"\r\n?|\n")
 FIGURE = re.compile(r"[\W\d]+")
 
 
@@ -57,11 +59,15 @@ class Grid:
         self._width = max((index + 1 for index, _ in self._named), default=0)
         self._unnamed = sorted(set(range(self._width)) - {index for index, _ in self._named})
         self._dropped: set[int] = set()
+        self._stray_quotes: dict[int, int] = {}  # the first and last line of rows that seem to hold others
         self.columns = [name for _, name in self._named]
 
     def rows(self, records: Iterable[Record], reading: Reading) -> Iterator[Row]:
         totals = None  # held back until it is known to be the last row
+        skipped_from = 0
         for record in records:
+            skipped_from = skipped_from or record.first
+            check_blank_run(skipped_from, record.first)
             if record.last <= self._header.last:
                 if record.last < self._header.first:
                     reading.on_skip("above the header", record.first)
@@ -74,7 +80,7 @@ class Grid:
             else:
                 if totals is not None:
                     yield totals
-                row, totals = self._row(record), None
+                row, totals, skipped_from = self._row(record), None, 0
                 if self._is_totals(row):
                     totals = row
                 else:
@@ -108,6 +114,8 @@ class Grid:
         if error:
             text = record.text or (self._delimiter or ",").join(cells)[:2000]
             return Row(record.first, {"text": text}, error, 0, record.mark)
+        if record.last > record.first and len(self._stray_quotes) <= WARNINGS_MAX and self._holds_rows(cells):
+            self._stray_quotes[record.first] = record.last
         if self._unnamed:
             self._dropped.update(index for index in self._unnamed if cells[index].strip())
         if self._layout.verbatim:
@@ -115,6 +123,31 @@ class Grid:
         else:
             data = {name: unescape(cells[index]) or None for index, name in self._named}
         return Row(record.first, data, "", record.size, record.mark)
+
+    def _holds_rows(self, cells: Sequence[str]) -> bool:
+        """Whether a quoted cell has the rest of its own row, perhaps whole rows, and the start of another row.
+
+        A stray quote at the start of a cell, and an inch mark at the end of one further down, make valid CSV.
+        """
+        delimiters = len(cells) - 1
+        for index, cell in enumerate(cells):
+            first, *others = LINE_BREAK.split(cell)
+            if not others or first.count(self._delimiter) < delimiters - index:
+                continue
+            *middle, last = [line.count(self._delimiter) for line in others if line.strip()] or [-1]
+            if last >= index and 2 * sum(count >= delimiters for count in middle) >= len(middle):
+                return True
+        return False
+
+    def warnings(self) -> list[str]:
+        found = [
+            f"line {first:,}: a quoted cell runs to line {last:,}, and its lines look like rows. They were read as "
+            'part of this row. If the quote is stray, remove it, or quote the cell and write the quote as "".'
+            for first, last in sorted(self._stray_quotes.items())
+        ]
+        if len(found) > WARNINGS_MAX:
+            found[-1] = f"line {max(self._stray_quotes):,}: so does another. Further ones are not shown."
+        return found
 
     def notes(self) -> list[str]:
         return [f"Column {index + 1} has no name and was left out." for index in sorted(self._dropped)[:10]]

@@ -15,6 +15,7 @@ from crdtsync.files.table import (
     Row,
     Table,
     UnreadableFile,
+    check_blank_run,
     folded,
     too_large,
 )
@@ -39,7 +40,7 @@ class NdjsonTable(Table):
             text.undecided = False  # programs write JSON as UTF-8, so anything else is damage
 
     def rows(self, reading: Reading = EVERYTHING) -> Iterator[Row]:
-        limit = self._layout.line_max
+        limit, blank_from = self._layout.line_max, 0
         for line in self._text.lines(limit, reading.after):
             if len(line.raw) > limit:
                 yield Row(line.number, {"text": printable(line.raw[:2000].decode(errors="replace"))}, too_large(limit))
@@ -47,7 +48,10 @@ class NdjsonTable(Table):
             text = line.text.removeprefix("\ufeff")  # joined files have several
             if not text or text.isspace() or text.startswith(FENCE):
                 reading.on_skip("a code fence" if text.startswith(FENCE) else "blank", line.number)
+                blank_from = blank_from or line.number
+                check_blank_run(blank_from, line.number)
                 continue
+            blank_from = 0
             try:
                 error = self._text.problem(text)
                 data = {} if error else self._parse(text)

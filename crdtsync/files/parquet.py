@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
@@ -11,10 +12,21 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from crdtsync.files.table import EVERYTHING, Layout, Reading, Row, Table, UnreadableFile, name_columns
+from crdtsync.files.table import (
+    CELLS_FREE,
+    EVERYTHING,
+    ROWS_FREE,
+    Layout,
+    Reading,
+    Row,
+    Table,
+    UnreadableFile,
+    name_columns,
+)
 
 BATCH = 2000  # rows
 BATCH_BYTES = 16 << 20
+RATIO_MAX = 1000  # of unpacked to packed bytes; columns of few distinct values take almost no room
 
 
 class ParquetTable(Table):
@@ -27,11 +39,18 @@ class ParquetTable(Table):
             # With a buffer, pyarrow reads a row group piece by piece.  INT96 is how Spark writes timestamps.
             self._file = pq.ParquetFile(file, buffer_size=1 << 16, pre_buffer=False, coerce_int96_timestamp_unit="us")
             metadata, stored = self._file.metadata, self._file.schema_arrow.names
-            groups = map(metadata.row_group, range(metadata.num_row_groups))
+            groups = list(map(metadata.row_group, range(metadata.num_row_groups)))
+            rows, unpacked = sum(group.num_rows for group in groups), sum(map(_bytes, groups))
+            size = file.seek(0, io.SEEK_END)
             row_bytes = max((_bytes(group) // max(1, group.num_rows) for group in groups), default=0)
         if row_bytes > BATCH_BYTES + layout.row_max:
             raise UnreadableFile(
                 f"The rows of the Parquet file unpack to {row_bytes:,} bytes each. Split their values."
+            )
+        if rows > ROWS_FREE + size or unpacked > 8 * CELLS_FREE + RATIO_MAX * size:
+            raise UnreadableFile(
+                f"The Parquet file unpacks to far more than a table of its size does: {rows:,} rows from {size:,} "
+                "bytes. If it is meant to, split it, or save it as CSV."
             )
         self._batch = max(1, min(BATCH, BATCH_BYTES // max(1, row_bytes)))
         self._kept = [index for index, name in enumerate(stored) if not name.startswith("__index_level_")]

@@ -96,6 +96,9 @@ class ShopifyTable(Table):
         ]
         yield first._replace(data=data, size=size, mark=group[-1].mark)
 
+    def warnings(self) -> list[str]:
+        return self._table.warnings()
+
     def notes(self) -> list[str]:
         unit = "product" if self._by_product else "variant"
         return [

@@ -14,6 +14,9 @@ from crdtsync.errors import Misuse
 
 ROW_MAX = 1 << 20  # bytes
 COLUMNS_MAX = 16_384  # as in Excel
+# A file may hold this much whatever its size, and beyond it only in proportion to its size.  Spreadsheets save up to
+# 1,048,576 empty rows.
+ROWS_FREE, CELLS_FREE, BYTES_FREE = 1_100_000, 100_000_000, 64 << 20
 FENCE = "```"  # around a table that was copied from Markdown
 TOO_LARGE = "The row is larger than"
 
@@ -112,6 +115,16 @@ class Table:
     def notes(self) -> list[str]:
         """What the reader has assumed or left out so far, as sentences."""
         return []
+
+    def warnings(self) -> list[str]:
+        """What looks like a mistake in the rows so far, as sentences that start with their place."""
+        return []
+
+
+def check_blank_run(first: int, last: int) -> None:
+    """Raises UnreadableFile if so many lines without a record follow each other that no program wrote them."""
+    if last - first >= ROWS_FREE:
+        raise UnreadableFile(f"From line {first:,} on, more than {ROWS_FREE:,} lines hold no record. Remove them.")
 
 
 def too_large(limit: int) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from crdtsync.files.stream import GZIP, Stream, gunzip, head_of
+from crdtsync.files.stream import GZIP, Stream, check_gzip, gunzip, head_of
 from crdtsync.files.table import Layout, Mark, UnreadableFile
 
 CHECKED_BYTES = 2**26  # length of the checksummed prefix; every resumed run rereads it, in about 0.1 s
@@ -45,6 +45,8 @@ class Text:
     def __init__(self, stream: Stream, layout: Layout) -> None:
         self._stream, self._layout = stream, layout
         self._gzipped = head_of(stream.chunks(), 2) == GZIP
+        if self._gzipped and stream.seekable:
+            check_gzip(stream)
         head = head_of(self._unpacked(), 256)
         marked = next((name for marks, name in BOMS.items() if head.startswith(marks)), "")
         known = marked or layout.encoding or _utf16_without_bom(head)

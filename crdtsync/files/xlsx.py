@@ -15,16 +15,17 @@ from typing import Any, BinaryIO
 
 import openpyxl
 from openpyxl.cell import WriteOnlyCell
+from openpyxl.cell.read_only import EMPTY_CELL
 
 from crdtsync.files.escaping import escape, unescape
 from crdtsync.files.grid import HEADER_WITHIN, NO_HEADER, Grid, Record, find_header
 from crdtsync.files.notation import Number
-from crdtsync.files.table import EVERYTHING, Layout, Reading, Row, Table, UnreadableFile, folded, too_large
+from crdtsync.files.table import CELLS_FREE, EVERYTHING, Layout, Reading, Row, Table, UnreadableFile, folded, too_large
 
 ROWS_MAX, CELL_MAX = 1_048_576, 32_767  # Excel's limits
 LOADED_MAX = 128 << 20  # unpacked bytes of the parts that openpyxl holds in memory, such as the shared strings
 ROW_XML_MAX = 8 << 20
-RATIO_MAX = 100  # of unpacked to packed size, in a part above ROW_XML_MAX; real sheets have about 10
+RATIO_MAX = 100  # of unpacked to packed size, except in parts of ROW_XML_MAX in all; real sheets have about 10
 UNCALCULATED = re.compile(rb'<c r="(\w+)"(?![^<>]*t="str")[^<>]*><f[^<>]*>[^<]*</f>(?:<v ?/>|<v></v>)?</c>')
 NOT_XML = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4})")
 CODED = re.compile(r"_x(?![dD][89a-fA-F])([0-9A-Fa-f]{4})_")
@@ -69,15 +70,19 @@ class XlsxTable(Table):
     def _records(self, sheet: Any) -> Iterator[Record]:
         sheet.reset_dimensions()  # some programs declare A1:A1, and openpyxl would stop there
         with _reading():
-            rows = sheet.iter_rows()
+            rows, padding = sheet.iter_rows(), 0
             for number in range(1, ROWS_MAX + 2):
                 with warnings.catch_warnings(action="ignore"):
                     row = next(rows, None)
                 if row is None:
                     return
-                cells = [_text(cell) for cell in row]
+                stored = [cell for cell in row if cell is not EMPTY_CELL]  # openpyxl fills in the cells before the last
+                if (padding := padding + len(row) - len(stored)) > CELLS_FREE:
+                    raise UnreadableFile("The sheet is mostly empty cells. Delete its unused columns.")
+                width = max((cell.column for cell in stored if cell.value is not None), default=1)
+                cells = [_text(cell) for cell in row[:width]]
                 size = sum(map(len, cells))
-                errors = [cell.coordinate for cell in row if cell.data_type == "e"]
+                errors = [cell.coordinate for cell in stored if cell.data_type == "e"]
                 error = f"Cell {errors[0]} holds an error in place of a value. Correct its formula." if errors else ""
                 error = too_large(self._layout.row_max) if size > self._layout.row_max else error
                 yield Record(number, number, [] if error else cells, error, "", size)
@@ -122,7 +127,8 @@ def _check_sizes(file: BinaryIO) -> None:
             raise UnreadableFile("The file is a ZIP archive or a spreadsheet, but not xlsx. Save it as xlsx or CSV.")
         parts = [part for part in archive.infolist() if not part.filename.startswith(("xl/media/", "xl/pivotCache/"))]
         loaded = sum(part.file_size for part in parts if not part.filename.startswith("xl/worksheets/"))
-        if loaded > LOADED_MAX or any(p.file_size > max(ROW_XML_MAX, RATIO_MAX * p.compress_size) for p in parts):
+        excess = [part.file_size for part in parts if part.file_size > RATIO_MAX * part.compress_size]
+        if loaded > LOADED_MAX or sum(excess) > ROW_XML_MAX:
             raise UnreadableFile("The workbook unpacks to more than can be read safely. Save the table as CSV.")
 
 

@@ -229,3 +229,9 @@ def test_a_missing_library_names_its_extra(store: Store, monkeypatch: pytest.Mon
     monkeypatch.setitem(sys.modules, "openpyxl", None)
     assert "crdtsync[xlsx]" in store.load(SAVED["book.xlsx"], *KEY, name="t.xlsx").err
     assert "crdtsync[xlsx]" in store.run("export", "--to", str(store.folder / "out.xlsx")).err
+
+
+def test_rows_that_a_stray_quote_swallows_get_a_warning(store: Store) -> None:
+    done = store.load('sku,name,stock\nA,"Lamp,1\nB,Desk,2\nC,Pipe 3",3\nD,Cup,4\n', *KEY)
+    assert done.err.count("Warning: line 2: a quoted cell runs to line 4") == 1
+    assert list(store.data()) == ["A", "D"]

@@ -1,12 +1,15 @@
-"""Files that would fill the memory if they were parsed are refused first."""
+"""Files that would fill the memory or take minutes if they were parsed are refused first."""
 
+import gzip
 import io
 import tracemalloc
 import zipfile
 
+import pyarrow as pa
 import pytest
 
 from crdtsync.errors import InvalidValue
+from crdtsync.files import Layout, UnreadableFile, open_table, table, xlsx
 from crdtsync.files.dump import bounds
 from crdtsync.files.dump.source import Options, open_source
 from tests.files.samples import parquet, workbook
@@ -15,10 +18,15 @@ HEAD = "key,field,type,value\n"
 SMALL = {"row_max": 1 << 20}
 
 
-def padded_workbook():
+def gzipped(*texts):
+    return gzip.compress("".join(texts).encode())
+
+
+def padded_workbook(parts=1):
     out = io.BytesIO(workbook(A=[["key", "type", "value"]]))
     with zipfile.ZipFile(out, "a", zipfile.ZIP_DEFLATED) as archive:
-        archive.writestr("xl/sharedStrings.xml", b"<si/>" * (4 << 20))
+        for number in range(parts):
+            archive.writestr(f"xl/sharedStrings{number or ''}.xml", b"<si/>" * ((4 << 20) // parts))
     return out.getvalue()
 
 
@@ -37,6 +45,12 @@ FILES = {
     "deep cell": (lambda: f"{HEAD}k,,lwwregister,{'[' * 20_000}{']' * 20_000}\n", {}, "nested too deeply"),
     "zip bomb": (padded_workbook, {}, "unpacks to more"),
     "parquet bomb": (lambda: parquet({"key": [b"x" * (20 << 20)]}, compression="zstd"), SMALL, "unpack to"),
+    "gzip of blank lines": (lambda: gzipped(HEAD, "\n" * (4 << 20)), {}, "gzip file unpacks to far more"),
+    "gzip of old Mac lines": (lambda: gzipped(HEAD, "\r" * (4 << 20)), {}, "gzip file unpacks to far more"),
+    "gzip of blank NDJSON": (lambda: gzipped('{"key":"k"}', " \r\n" * (2 << 20)), {}, "gzip file unpacks to far more"),
+    "gzip of spaces": (lambda: gzipped(HEAD) + gzipped(" " * (1 << 20)) * 99, {}, "gzip file unpacks to far more"),
+    "parquet of empty rows": (lambda: parquet({"key": pa.nulls(3_000_000, pa.int8())}), {}, "far more than a table"),
+    "zip bomb in many parts": (lambda: padded_workbook(parts=8), {}, "unpacks to more"),
 }
 
 
@@ -60,3 +74,21 @@ def test_a_large_set_is_not_taken_for_one(item, monkeypatch):
     monkeypatch.setattr(bounds, "CONTAINERS_MAX", 10)
     with open_source(io.BytesIO(line("orset", item, 100).encode()), "f", Options(row_max=100)) as source:
         assert [len(each.object.value) for each in source.lines()] == [101]
+
+
+@pytest.mark.parametrize(("head", "row", "blank"), [("sku,n\n", "a,1\n", ",\n"), ("", '{"sku": "a"}\n', "\n")])
+def test_only_an_endless_run_of_blank_lines_is_refused(head, row, blank, monkeypatch):
+    def rows(text):
+        return list(open_table(io.BytesIO(text.encode()), "f", Layout()).rows())
+
+    monkeypatch.setattr(table, "ROWS_FREE", 50)
+    assert len(rows(head + (row + blank * 45) * 3)) == 3
+    with pytest.raises(UnreadableFile, match="more than 50 lines hold no record"):
+        rows(head + row + blank * 55)
+
+
+def test_a_sheet_of_mostly_empty_cells_is_refused(monkeypatch):
+    content = workbook(A=[["sku", "n"], *[["a", *[None] * 1000, "far"]] * 40])
+    monkeypatch.setattr(xlsx, "CELLS_FREE", 35_000)
+    with pytest.raises(UnreadableFile, match="mostly empty cells"):
+        list(open_table(io.BytesIO(content), "f", Layout()).rows())

@@ -131,6 +131,7 @@ def command(
             run_import(remote, stream, source, resume, bucket, reading_of(stream, source, options) if resume else "")
         for line in (
             *source.summary.lines(source.table.unit, "valid" if dry_run else "written"),
+            *(f"Warning: {sentence}" for sentence in source.table.warnings()),
             *source.table.notes(),
         ):
             say(line)

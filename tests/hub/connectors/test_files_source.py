@@ -307,3 +307,10 @@ def test_check(tmp_path):
 def test_mistakes_in_the_hub_file(tmp_path, keys, message):
     with pytest.raises(ConfigError, match=rf"hub.toml:\d+: .*{message}"):
         Drop(tmp_path, **keys)
+
+
+def test_rows_that_a_stray_quote_swallows_are_logged(tmp_path, caplog):
+    drop = Drop(tmp_path)
+    drop.put("a.csv", 'sku,title\nA,"Lamp\nB,Desk\nC,Pipe 3"\n')
+    list(drop.connector.poll({}))
+    assert "a.csv, line 2: a quoted cell runs to line 4" in caplog.text

@@ -85,6 +85,8 @@ class RowRules:
                     row.data.update({name: None for name in self._numeric if row.data.get(name) == table.not_a_number})
                 done, deleted = (row._replace(error=error), False) if error else self._finished(row, notation)
                 yield done._replace(data=_plain(done.data)) if table.format == "xlsx" else done, deleted
+        for sentence in table.warnings():
+            log.warning("%s, %s", label, sentence)
 
     def _identity(self, row: Row) -> tuple[str, str]:
         """(the key, or nothing if the row does not compete with others; an error)."""
