@@ -24,6 +24,8 @@ def loads(text: bytes | str) -> Any:
         return _decoder.decode(text)
     except (msgspec.DecodeError, RecursionError) as error:
         raise ValueError(str(error)) from None
+    except ArithmeticError:
+        raise ValueError("the exponent of a number is too large") from None
 
 
 # Decimals and UUIDs become strings, dates and times ISO 8601, bytes base64.

@@ -17,6 +17,7 @@ from crdtsync.hub.spec import Flow
 log = logging.getLogger("crdtsync.hub")
 
 WARNINGS_PER_MINUTE = 20
+EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
 
 
 class Quarantine:
@@ -38,11 +39,15 @@ class Quarantine:
             )
 
     def add(self, work: Work, summaries: Sequence[Finding]) -> None:
-        """Add a dead letter for each flow that refused an event, or one for an event that cannot be read at all."""
+        """Add a dead letter for each flow that refused an event, or one for an event that cannot be read at all.
+
+        The findings get the names of the records, by which the event log is searched.
+        """
         for summary in summaries:
             if summary.outcome != "quarantined":
                 continue
             arrival, findings = summary.arrival, summary.by_flow()
+            self._name_records(summary)
             if arrival.event.error:
                 flow = findings[0].flow if len(findings) == 1 else None
                 self._add(work, flow, arrival, Invalid(arrival.event.error))
@@ -51,6 +56,14 @@ class Quarantine:
                 if finding.error is not None:
                     self._add(work, finding.flow, arrival, finding.error)
 
+    def _name_records(self, summary: Finding) -> None:
+        for finding in summary.by_flow():
+            flow = finding.flow
+            if flow and finding.outcome == "quarantined" and (key := self._key(flow, summary.arrival.event)):
+                name = f"{flow.entity}:{key}"
+                for each in (finding, summary):
+                    each.records = each.records if name in each.records else [*each.records, name]
+
     def _add(self, work: Work, flow: Flow | None, arrival: Arrival, error: Invalid) -> None:
         event, origin = arrival.event, arrival.origin
         reason = self._pipeline.config.redact(str(error))[:2000]
@@ -58,8 +71,7 @@ class Quarantine:
             payload = queues.seal_events([queues.pack_event(event, arrival.trace)], self._cipher)
         except (TypeError, ValueError) as problem:
             payload, reason = None, f"{reason} The event cannot be kept for a replay: {problem}"
-        content = ascii(event.id or (event.data, event.deleted, event.error))
-        id = self._id + state.digest(flow and flow.name, content)[:15]
+        id = self._id + state.digest(flow and flow.name, _identity(arrival))[:15]
         if work.get(state.DEAD_LETTERS + id) is None:
             self._count += 1
             self._warn(f"{flow.name if flow else self._system}: quarantined an event as dead letter {id}: {reason}")
@@ -84,7 +96,7 @@ class Quarantine:
             return ""
         try:
             return self._pipeline.routes[flow.name].mapper.key(event.data) or ""
-        except Invalid:
+        except (Invalid, *EXTREME):
             return ""
 
     def _warn(self, message: str) -> None:
@@ -93,3 +105,12 @@ class Quarantine:
         if self._warnings <= WARNINGS_PER_MINUTE:
             more = " Further ones in this minute are not logged." * (self._warnings == WARNINGS_PER_MINUTE)
             log.warning("%s%s", message, more)
+
+
+def _identity(arrival: Arrival) -> str:
+    """The same for every delivery of an event, so that a repeat adds no dead letter."""
+    event = arrival.event
+    try:
+        return ascii(event.id or (event.data, event.deleted, event.error))
+    except (RecursionError, ValueError):  # it is nested too deeply, or has a number with too many digits
+        return ascii(arrival.correlation)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from collections import Counter, defaultdict
@@ -19,7 +20,10 @@ from crdtsync.hub.logs.event_log import PAYLOAD_BYTES_MAX, Entry
 from crdtsync.hub.pages import Arrival, Finding, Origin, Outcome
 from crdtsync.hub.pipeline import Pipeline
 
+log = logging.getLogger("crdtsync.hub")
+
 RECORDS_MAX = 1000  # that one entry names
+RESOURCES_MAX = 100  # without a flow, that the log names
 # Of the outcomes in several flows, the first in this order describes the event.
 PRECEDENCE: tuple[Outcome, ...] = ("duplicate", "quarantined", "applied", "dry_run", "unchanged", "ignored", "filtered")
 
@@ -32,6 +36,7 @@ class Reporter:
         # A database has the payloads itself.
         self._keeps_payloads = not connector_class(pipeline.config.systems[system].type).marks_own_writes
         self.logs_plainly = not self._keeps_payloads and self._cipher is None  # entries have a checksum, no payload
+        self._unclaimed: set[str] = set()  # resources without a flow that the log has named
 
     def log(self, origin: Origin, taken: Taken, summaries: Sequence[Finding]) -> None:
         """Call it once the page is stored.  Backfills, polls' overlap and marked echoes would only fill the log."""
@@ -80,8 +85,22 @@ class Reporter:
                 stats.latency(flow, "apply", [time.time() - origin.received], outcomes["applied"])
                 if origin.kind != "poll":  # a poll's overlap brings old events
                     stats.latency(flow, "detect", delays)
-        if unclaimed := sum(not each.by_flow() for each in summaries if each.outcome == "quarantined"):
-            stats.count(self._system, "in", "quarantined", unclaimed)
+        if summaries is not findings:
+            self._measure_unclaimed([summary for summary in summaries if not summary.by_flow()])
+
+    def _measure_unclaimed(self, summaries: list[Finding]) -> None:
+        """Count the events that no flow takes under the system's name, and log each such resource once."""
+        for outcome, number in Counter(summary.outcome for summary in summaries).items():
+            self._pipeline.stats.count(self._system, "in", outcome, number)
+        resources = {each.arrival.event.resource[:TEXT_MAX] for each in summaries if each.outcome == "ignored"}
+        for resource in sorted(resources - self._unclaimed)[: max(RESOURCES_MAX - len(self._unclaimed), 0)]:
+            self._unclaimed.add(resource)
+            log.warning(
+                "%s: no inbound flow has the resource %r, so its events are ignored. If they are wanted, add a flow or "
+                "correct its `resource`.",
+                self._system,
+                resource,
+            )
 
 
 def _counts_by_flow(origin: Origin, findings: Sequence[Finding]) -> Iterator[FlowCounts]:
