@@ -105,7 +105,8 @@ def _run_kernel(bucket: Bucket, kernel: Callable[[Layers, Below | None], T]) -> 
         return kernel(layers, None)
     missing: list[bytes] = []
     found = kernel(layers, missing.append)  # `append` returns None, so a missed row counts as absent for now
-    return kernel((bucket.fetch(missing), *layers), below) if missing else found
+    fetched = bucket.fetch(missing) if missing else {}
+    return kernel((fetched, *layers), below) if any(fetched.values()) else found
 
 
 def scan_counters(bucket: Bucket, prefix: bytes, after: bytes, code: bytes, most: int) -> Slice:
