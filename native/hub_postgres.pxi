@@ -206,12 +206,13 @@ def read_page(read, waits, decoder, confirmed, stored, tuple limits not None, tr
     cdef dict layouts = decoder._layouts
     cdef Py_ssize_t messages_max, events_max, bytes_max, size = 0
     cdef bytes payload
+    cdef bint may_confirm = True
     messages_max, events_max, bytes_max = limits
     for _ in range(messages_max):
         message = read()
         if message is None:
             if not waits():
-                return
+                return False
             continue
         payload = message.payload
         if not feed_boundary(decoder, payload, transactions):
@@ -221,7 +222,9 @@ def read_page(read, waits, decoder, confirmed, stored, tuple limits not None, tr
             else:
                 events.append(event)
         size += <Py_ssize_t>message.data_size
+        may_confirm = message.data_start <= confirmed
+        if may_confirm and (stored is None or (events and decoder.lsn > stored)):
+            break
         if len(events) >= events_max or size >= bytes_max:
-            return
-        if events and message.data_start <= confirmed and decoder.lsn > stored:
-            return
+            break
+    return not may_confirm

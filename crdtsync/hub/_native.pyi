@@ -149,8 +149,8 @@ def read_page(
     waits: Callable[[], bool],
     decoder: Any,
     confirmed: int,
-    stored: int,
+    stored: int | None,
     limits: tuple[int, int, int],
     transaction_type: type,
     event_type: type[Event],
-) -> None: ...
+) -> bool: ...

@@ -113,6 +113,9 @@ class Page:
     # By name, the flows that cannot be read now, with what to do about it.  The others go on.  None: as before.  Report
     # a gap when a flow can be read again.
     blocked: Mapping[str, str] | None = None
+    # False: the stream acknowledges nothing to the system after this page, so the hub need not wait for the disk.  The
+    # next page that has True waits for both.
+    acknowledges: bool = True
 
 
 @dataclass(slots=True)
@@ -257,7 +260,7 @@ class Connector:
 
         Yield the first page, which may be empty, once no later change can be missed: backfills wait for it.  When idle,
         yield an empty page every `IDLE_SECONDS`.  The hub resumes the generator only after a page is on disk, so
-        acknowledge a page to the system right after its `yield`.
+        acknowledge a page to the system right after its `yield`.  `Page.acknowledges` can spare that wait.
         """
         raise NotImplementedError
 

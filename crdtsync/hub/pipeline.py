@@ -32,6 +32,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.commit.turns import WriteTurns
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.links.edit import ACCUMULATING
 from crdtsync.hub.logs import cursors
@@ -99,6 +100,7 @@ class Pipeline:
         self.links = {entity: self._links_of(entity) for entity in config.entities}
         self.mergers = {entity: self._merger_of(entity) for entity in config.entities}
         self.lock = FairLock()
+        self.turns = WriteTurns()
         self.unfollowed: set[str] = set()  # entities whose writes through the API the merger has yet to catch up with
         self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
         self.behind: set[str] = set()  # critical flows that have a backlog and are working it off

@@ -1,4 +1,4 @@
-"""Follows a connector's stream and polls it.  A page and its position are on disk before the next is asked for."""
+"""Follows a connector's stream and polls it.  A page and its position are on disk before it is acknowledged."""
 
 from __future__ import annotations
 
@@ -30,6 +30,8 @@ class PageReader:
     ) -> None:
         self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
         self.unstarted = set(methods)  # those that have not yielded a page yet
+        self._unsynced: set[Method] = set()  # those whose last page may not be on disk
+        self._turns = pipeline.turns
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
         # the page is stored, since every attempt would take and return messages until the system drops them.
         self._unstored: Page | None = None
@@ -86,8 +88,12 @@ class PageReader:
                 self._backfills.restart(route)
         moved = page.position is not None and page.position != position
         if page.events or moved:
+            self._turns.give_way()
             self._intake.apply(page.events, Origin(method, time.time()), {key: page.position} if moved else None)
+            self._unsynced.add(method)
+        if method in self._unsynced and page.acknowledges:
             self._store.node.sync()
+            self._unsynced.discard(method)
         return self._store.rows.get(key) if moved else position  # a copy, since the connector may reuse its own
 
 

@@ -217,8 +217,8 @@ def pages(implementation, stream, stored, limits):
             return bool(unread) and decoder.in_transaction
 
         while unread:
-            read_page(lambda: unread.pop(0) if unread else None, waits, decoder, 1, stored, limits)
-            states.append((repr(decoder.events), decoder.lsn, decoder.in_transaction, len(unread)))
+            sync_can_wait = read_page(lambda: unread.pop(0) if unread else None, waits, decoder, 1, stored, limits)
+            states.append((repr(decoder.events), decoder.lsn, decoder.in_transaction, len(unread), sync_can_wait))
             decoder.events = []
     return states
 
@@ -227,10 +227,27 @@ def pages(implementation, stream, stored, limits):
 @settings(max_examples=laws.cases(150), deadline=None)
 @given(
     st.lists(st.tuples(MESSAGES | st.none() | st.builds(commit, st.integers(0, 2**50)), st.integers(0, 3)), max_size=8),
-    st.sampled_from([0, 1000, 2**50]),
+    st.sampled_from([0, 1000, 2**50, None]),
     st.tuples(st.integers(1, 12), st.integers(1, 4), st.sampled_from([100, 10_000])),
 )
 def test_compiled_and_reference_end_pages_alike(stream, stored, limits):
     marked = [begin(1), mark([TABLE, ["id"], [["7"]]]), *(change(b"I", (key, *ROW[1:])) for key in "787")]
     stream = [(payload, 2) for payload in marked] + stream
     assert pages("native", stream, stored, limits) == pages("pure", stream, stored, limits)
+
+
+@each_implementation
+@pytest.mark.parametrize(
+    ("starts", "stored", "first_page"),
+    [
+        ([2, 2, 2, 2], 1000, (1, True)),
+        ([2, 2, 1, 2], 1000, (1, False)),  # full, but psycopg2 could confirm it at the next read
+        ([1, 2, 2, 2], 1000, (1, True)),
+        ([1, 2, 2, 2], None, (3, False)),  # the same for an earlier page
+        ([2, 2], None, (0, False)),  # not full
+    ],
+)
+def test_a_page_waits_for_the_disk_after_a_message_at_a_confirmed_lsn(implementation, starts, stored, first_page):
+    stream = list(zip([begin(1), *[change(b"I", ROW)] * 3], starts, strict=False))
+    (*_, unread, sync_can_wait), *_ = pages(implementation, stream, stored, (100, 2, 10_000))
+    assert (unread, sync_can_wait) == first_page

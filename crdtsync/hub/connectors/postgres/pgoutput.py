@@ -228,32 +228,48 @@ class Decoder:
 
 
 def reference_read_page(
-    read: Callable[[], Any], waits: Callable[[], bool], decoder: Decoder, confirmed: int, stored: int, limits: Limits
-) -> None:
-    """Feed the decoder until a page must end.  If `read` has no message, `waits` says whether to go on."""
+    read: Callable[[], Any],
+    waits: Callable[[], bool],
+    decoder: Decoder,
+    confirmed: int,
+    stored: int | None,
+    limits: Limits,
+) -> bool:
+    """Feed the decoder until a page must end.  If `read` has no message, `waits` says whether to go on.
+
+    `stored` is the LSN of the last page, or None if that page may not be on disk.  Returns whether the page is full
+    and the next may be read before it is on disk.
+    """
     messages_max, events_max, bytes_max = limits
     feed, events, size = decoder.feed, decoder.events, 0
+    may_confirm = True
     for _ in range(messages_max):
         message = read()
         if message is None:
             if not waits():
-                return
+                return False
             continue
         feed(message.payload)
         size += message.data_size
-        if len(events) >= events_max or size >= bytes_max:
-            return
         # After a message at a confirmed LSN, psycopg2 would answer a keepalive by confirming all that it has read.
-        # The rows of overlapping transactions are such messages, so earlier transactions must be stored first.
-        if message.data_start <= confirmed and events and decoder.lsn > stored:
-            return
+        # The rows of overlapping transactions are such messages, so earlier transactions must be on disk first.
+        may_confirm = message.data_start <= confirmed
+        if may_confirm and (stored is None or (events and decoder.lsn > stored)):
+            break
+        if len(events) >= events_max or size >= bytes_max:
+            break
+    return not may_confirm
 
 
 def read_page(
-    read: Callable[[], Any], waits: Callable[[], bool], decoder: Decoder, confirmed: int, stored: int, limits: Limits
-) -> None:
+    read: Callable[[], Any],
+    waits: Callable[[], bool],
+    decoder: Decoder,
+    confirmed: int,
+    stored: int | None,
+    limits: Limits,
+) -> bool:
     """`reference_read_page`, compiled if the hub's extension is built."""
     if compiled.AVAILABLE:
-        compiled.native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, Event)
-    else:
-        reference_read_page(read, waits, decoder, confirmed, stored, limits)
+        return compiled.native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, Event)
+    return reference_read_page(read, waits, decoder, confirmed, stored, limits)

@@ -58,9 +58,10 @@ class Replication:
         self._start()
         yield self._page(rescan=replaced or (stored is not None and stored < first))
         stored, confirm_at, catalog_at = decoder.lsn, 0.0, time.monotonic() + CATALOG_SECONDS
+        acknowledges = True  # the last page did, so all pages are on disk
         while True:
             try:
-                self._read(stored)
+                sync_can_wait = self._read(stored if acknowledges else None)
             except psycopg2.Error:
                 # A server that shuts down asks for a last confirmation, and psycopg2 gives it without waiting for us.
                 self._note_keepalive()
@@ -71,9 +72,10 @@ class Replication:
             if now >= catalog_at or decoder.lacked_column:  # `_publish` raises while the column is missing
                 replaced, catalog_at = self._publish() or decoder.lacked_column, now + CATALOG_SECONDS
                 decoder.lacked_column = False
+            acknowledges = now >= confirm_at or not (sync_can_wait and decoder.events)
             if decoder.events or replaced or (decoder.lsn > stored and now >= confirm_at):
                 stored = decoder.lsn
-                yield self._page(rescan=replaced)
+                yield self._page(rescan=replaced, acknowledges=acknowledges)
             else:
                 yield Page()
             if now >= confirm_at:
@@ -98,8 +100,11 @@ class Replication:
                 time.sleep(0.05)
         raise Unavailable(f"Another process reads the slot {slot}. Stop it, or set `slot` to a name of this hub's own.")
 
-    def _read(self, stored: int) -> None:
-        """Decode until a page is full, or nothing more is waiting after a commit, or IDLE_SECONDS have passed."""
+    def _read(self, stored: int | None) -> bool:
+        """Decode until a page is full, or nothing more is waiting after a commit, or IDLE_SECONDS have passed.
+
+        `stored` and the result are those of `read_page`.
+        """
         decoder, deadline = self.decoder, time.monotonic() + IDLE_SECONDS
 
         def waits() -> bool:
@@ -108,7 +113,7 @@ class Replication:
 
         limits = (PAGE_MESSAGES, PAGE_EVENTS, PAGE_BYTES)
         try:
-            read_page(self.cursor.read_message, waits, decoder, self.confirmed, stored, limits)
+            return read_page(self.cursor.read_message, waits, decoder, self.confirmed, stored, limits)
         except errors.UndefinedObject:
             raise Unavailable(self.publication.slot_too_old) from None
 
@@ -132,9 +137,10 @@ class Replication:
         rows = self.db.query(f"SELECT {quoted(table.columns)} FROM {table.rows} NATURAL JOIN {wanted}", as_text=True)
         return values.parse_row(table.parsers, rows[0]) if rows else {}
 
-    def _page(self, *, rescan: bool) -> Page:
+    def _page(self, *, rescan: bool, acknowledges: bool = True) -> Page:
         decoder = self.decoder
         for source, event in decoder.moved:  # the record under the new key has no earlier value to keep
             event.data = self._present(source.resource, event.data) | event.data
         events, decoder.events, decoder.moved = decoder.events, [], []
-        return Page(events, {"lsn": decoder.lsn + self.offset, "tables": self.tables}, rescan=rescan)
+        position = {"lsn": decoder.lsn + self.offset, "tables": self.tables}
+        return Page(events, position, rescan=rescan, acknowledges=acknowledges)

@@ -1,0 +1,56 @@
+"""Reading goes on while the hub waits for its disk or for a system, as far as that is safe."""
+
+import threading
+
+import crdtsync
+from crdtsync.hub.commit import turns
+from crdtsync.hub.connector import Event, Page
+from tests.hub import fakes
+from tests.hub.helpers import flow, system, until
+
+
+def test_a_page_that_acknowledges_waits_for_the_earlier_pages_too(hub, systems, monkeypatch):
+    steps, sync = [], crdtsync.Node.sync
+
+    def stream(self, position):
+        for number, acknowledges in enumerate([False, False, True, False]):
+            yield Page([Event("", {"id": number, "x": 1})], number, acknowledges=acknowledges)
+            steps.append(number)
+        for name in ("empty", "empty again"):
+            yield Page()
+            steps.append(name)
+        yield from idle(self, 0)
+
+    def noted_sync(node):
+        sync(node)
+        if threading.current_thread().name == "hub stream/a":
+            steps.append("sync")
+
+    idle = fakes.Log.stream
+    monkeypatch.setattr(fakes.Log, "stream", stream)
+    monkeypatch.setattr(crdtsync.Node, "sync", noted_sync)
+    hub("[entities.item]" + system("a") + flow("a", "in"))
+    until(lambda: "empty again" in steps)
+    assert steps[:8] == [0, 1, "sync", 2, 3, "sync", "empty", "empty again"]
+
+
+def test_a_reader_gives_way_until_the_expected_write_begins(monkeypatch):
+    monkeypatch.setattr(turns, "GIVE_WAY_MAX", 600)
+    shared = turns.WriteTurns()
+    shared.give_way()
+    shared.expect_write("b.item")
+    reader = threading.Thread(target=shared.give_way, daemon=True)
+    reader.start()
+    shared.begin_write("another flow")
+    reader.join(0.05)
+    assert reader.is_alive()
+    shared.begin_write("b.item")
+    until(lambda: not reader.is_alive())
+
+
+def test_a_write_that_never_begins_does_not_stop_the_readers():
+    shared = turns.WriteTurns()
+    shared.expect_write("b.item")
+    reader = threading.Thread(target=shared.give_way, daemon=True)
+    reader.start()
+    until(lambda: not reader.is_alive())
