@@ -51,6 +51,7 @@ nav:
       - guide/hub.md
       - guide/hub-operations.md
       - guide/hub-history.md
+      - guide/hub-large-values.md
       - guide/connectors.md
       - guide/console.md
       - guide/production.md

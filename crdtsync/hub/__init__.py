@@ -1,7 +1,7 @@
 """The hub: keeps outside systems in step through the store.  See docs/guide/hub.md and docs/design/hub.md.
 
-`load`, `parse` and `run` start a hub in your own program.  `Connector` and the other names are for writing a connector:
-see docs/guide/connectors.md.
+`load`, `parse` and `run` start a hub in your own program, and `whole_value` reads a large field of a record.
+`Connector` and the other names are for writing a connector: see docs/guide/connectors.md.
 
 Names are loaded on first use, so that the commands that only read the hub's state start quickly.
 """
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     )
     from crdtsync.hub.connector_faults import ConnectorBug
     from crdtsync.hub.merge.policies import Candidate
+    from crdtsync.hub.pieces import whole_value
     from crdtsync.hub.runtime.runner import Hub, run
     from crdtsync.hub.spec import Field, Flow, HubConfig, System, Table
     from crdtsync.hub.units import Seconds
@@ -44,6 +45,7 @@ _MODULES = {
     ),
     "connector_faults": ("ConnectorBug",),
     "merge.policies": ("Candidate",),
+    "pieces": ("whole_value",),
     "runtime.runner": ("Hub", "run"),
     "spec": ("Field", "Flow", "HubConfig", "System", "Table"),
     "units": ("Seconds",),
@@ -52,7 +54,7 @@ _MODULES = {
 __all__ = [
     "IDLE_SECONDS", "Backlog", "Candidate", "Connector", "ConnectorBug", "Event", "Field", "Flow", "Gap", "Hub",
     "HubConfig", "Page", "Problem", "Range", "Receipt", "Request", "Result", "Seconds", "System", "Table",
-    "Unavailable", "Write", "load", "parse", "run",
+    "Unavailable", "Write", "load", "parse", "run", "whole_value",
 ]  # fmt: skip
 
 

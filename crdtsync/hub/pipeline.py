@@ -92,7 +92,7 @@ class Pipeline:
         self.spans = spans  # None unless tracing is on
         self.state.check_held()
         self.cipher = Cipher.of(config)
-        self.routes = compile_routes(config, self.cipher)
+        self.routes = compile_routes(config, self.cipher, self.state)
         self.event_log = EventLog(self.state, config.hub.retention.event_ids)
         self.change_log = ChangeLog(self.state)
         self.committer = Committer(self.state, self.change_log)
@@ -124,7 +124,7 @@ class Pipeline:
             if route.flow.entity == entity and route.flow.inbound and not (route.flow.movements or route.flow.dry_run)
         ]
         readers.sort(key=lambda route: systems.index(route.flow.system))
-        return Merger(Fields(self.config.entities[entity], self.cipher), readers, links, self.conflicts)
+        return Merger(Fields(self.config.entities[entity], self.cipher, self.state), readers, links, self.conflicts)
 
     def _layout_of(self, entity: str) -> Layout:
         standing, links = self.standing, merged_links(self.links[entity])

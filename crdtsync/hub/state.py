@@ -51,6 +51,11 @@ CHANGES = ROOT + "changes/"  # + entity/segment/number: a page of the change log
 SEGMENTS = ROOT + "segments/"  # + entity/segment: where a segment of the change log ends
 CURSORS = ROOT + "cursors/"  # + flow: how far a one-way flow has delivered the change log
 CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 have been converted
+LARGE = ROOT + "large/"  # + entity: it has had a large value
+
+# In both buckets: the large values of records in the first, and large events in the second.
+HEADS = ROOT + "heads/"  # + id: a value's size, and who wrote it when
+PIECES = ROOT + "pieces/"  # + id/number
 
 # In the log bucket.
 QUEUES = "queues/"  # + name/id
@@ -131,6 +136,10 @@ class Rows:
                 for key in some:
                     self.delete(key)
 
+    def allows_pieces(self) -> bool:
+        """Of the records' bucket.  A hub of format 1 would take the reference to a large value for the value."""
+        return bool(self.get(FORMAT_KEY, FORMAT) >= 2)
+
     def items(self, prefix: str) -> Iterator[tuple[str, Any]]:
         """(key without the prefix, value) in key order."""
         for item in self.bucket.items(prefix):
@@ -147,6 +156,11 @@ class State:
         self.bucket = self.node.bucket(bucket)
         self.rows = Rows(self.bucket)
         self.logs = Rows(self.node.bucket(self.log_name))
+
+    @property
+    def writer(self) -> str:
+        """The node's name; empty for a client."""
+        return str(getattr(self.node, "name", ""))
 
     def check_held(self) -> None:
         """Raise ConfigError if the node does not hold both buckets, or BucketLoading if it is still copying one."""

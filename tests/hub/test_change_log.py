@@ -14,7 +14,7 @@ from crdtsync.hub import parse, state
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.logs import change_log, cursors
-from crdtsync.hub.mapping.fields import RECORD_BYTES_MAX
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.outbound.backlog import Backlog

@@ -16,7 +16,7 @@ from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.mapping.fields import RECORD_BYTES_MAX
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay

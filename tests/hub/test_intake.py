@@ -58,7 +58,7 @@ def test_filter_and_transform(hub, systems):
         (Event("", {"title": "t"}), "no key: `id`"),
         (Event("", {"id": "B" * 200}), "at most 180 bytes"),
         (Event("", {"id": "B", "title": "\ud800"}), "not valid Unicode"),
-        (Event("", {"id": "B", "title": "x" * 200_000}), "the limit is 131,072"),
+        (Event("", {"id": "B", "title": "x" * 9_000_000}), "the limit is 8,388,608"),
         (Event("", {"id": "B", "title": [float("nan")]}), "not a finite number"),
         (Event("", {}, error="line 3 is not JSON"), "line 3 is not JSON"),
     ],

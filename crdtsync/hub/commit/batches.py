@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
@@ -10,6 +11,7 @@ from crdtsync import errors
 from crdtsync.hub.commit.followers import FlowFollower, MapFollower
 from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
 from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.pieces import ids_in
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
 
@@ -28,6 +30,17 @@ class Committer:
         # Their threads add and remove them.
         self.map_followers: dict[str, MapFollower] = {}  # by entity
         self.flow_followers: dict[str, FlowFollower] = {}  # by flow
+        self._noted: dict[int, set[str]] = {}  # see `noting_references`
+
+    @contextmanager
+    def noting_references(self) -> Iterator[set[str]]:
+        """A set that gets the ids of the large values in all rows that are committed meanwhile."""
+        ids: set[str] = set()
+        self._noted[id(ids)] = ids
+        try:
+            yield ids
+        finally:
+            del self._noted[id(ids)]
 
     def is_untouched(self, entity: str) -> bool:
         """Whether every write by a service to one of an entity's maps has been merged."""
@@ -88,6 +101,8 @@ class Committer:
                 if part.delete:
                     bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
                 self._update_maps(part.entity, part.updates)
+        for ids in list(self._noted.values()):
+            ids.update(id for part in parts for row in part.rows.values() if row for id in ids_in(row))
 
     def _update_maps(self, entity: str, updates: dict[str, dict[str, Any]]) -> None:
         bucket = self._store.bucket

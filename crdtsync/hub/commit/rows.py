@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from crdtsync.hub import codec
+from crdtsync.hub import codec, pieces
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
@@ -86,6 +86,8 @@ def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
     links = {info.name: records.link(record, prefix) for prefix, info in layout.links.items()}
     settled = settle(record.merged, {name: link for name, link in links.items() if link != NO_LINK})
     if settled is None or len(packed := settled.pack()) > SETTLED_BYTES_MAX:
+        return None
+    if pieces.MARK in packed:  # the compiled routines would take a reference for the value
         return None
     rows: PackedRows = {prefix + record.key: None for prefix in records.link_rows(record.key)}
     rows[records.prefix + record.key] = packed

@@ -27,9 +27,9 @@ class Route:
     exact: bool  # the system has a log in which every change has a version of its own
 
 
-def compile_routes(config: HubConfig, cipher: Cipher | None) -> dict[str, Route]:
-    """By flow name, in the order of the file."""
-    fields = {name: Fields(entity, cipher) for name, entity in config.entities.items()}
+def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State | None = None) -> dict[str, Route]:
+    """By flow name, in the order of the file.  Large values need the `store`."""
+    fields = {name: Fields(entity, cipher, store) for name, entity in config.entities.items()}
     readers = {(flow.entity, flow.link): flow for flow in config.flows if flow.inbound and not flow.movements}
     routes = {}
     for flow in config.flows:

@@ -95,7 +95,8 @@ class RecordReader:
         """Raises Invalid if the entity's validation refuses it."""
         if reading.values is None:
             return {EXISTS: False}
-        snapshot = {**self._fields.seal(record.key, reading.values), EXISTS: True}
+        known = work.link(record, self._route.link_prefix).known
+        snapshot = {**self._fields.seal(record.key, reading.values, known, record.merged.values), EXISTS: True}
         if self._validator.needed:
             self._validate(work, record, reading.values, snapshot, reading.arrival.event.own)
         return snapshot

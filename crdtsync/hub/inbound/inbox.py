@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from crdtsync.hub import codec
 from crdtsync.hub.connector import Event
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
@@ -21,6 +22,7 @@ BURST = 400  # events from the inbox at a time
 BURST_PAUSE = 9  # during a burst, times as long as applying them took
 BURST_PAUSE_MAX = 2.0  # s
 BURST_PROBE = 0.02  # s over which to measure how busy the receiver is
+PAGE_BYTES = 8 << 20  # of the events that are unpacked at one time
 PAGE_SECONDS = 1.0  # webhooks that were received within this time can share a page
 
 
@@ -50,6 +52,7 @@ class InboxReader:
     def _take(self, entries: list[dict[str, Any]]) -> None:
         """Apply the inbox's entries, consecutive webhooks as one page."""
         pages: list[tuple[Origin, list[Event]]] = []
+        size = 0
         for entry in entries:
             if entry.get("poll"):
                 self._poller.request()
@@ -61,13 +64,20 @@ class InboxReader:
                     pages[-1][1].extend(events)
                 else:
                     pages.append((origin, events))
+                size += len(codec.pack([event.data for event in events]))
+            if size > PAGE_BYTES:
+                self._apply(pages)
+                pages, size = [], 0
+        self._apply(pages)
+
+    def _apply(self, pages: list[tuple[Origin, list[Event]]]) -> None:
         for origin, events in pages:
             self._intake.apply(events, origin)
 
     def _events_of(self, entry: dict[str, Any]) -> tuple[Origin, list[Event]]:
         flow = entry["flow"] if entry.get("flow") in self._routes else ""
         origin = Origin("inbox", entry["received"], flow, entry.get("baseline", False), entry.get("replay", 0))
-        events = queues.unseal_events(entry["events"], self._pipeline.cipher)
+        events = queues.unseal_events(self._pipeline.state, entry["events"], self._pipeline.cipher)
         for event in events:
             event.time = origin.received if event.time is None else event.time
         return origin, events

@@ -67,8 +67,10 @@ class Quarantine:
     def _add(self, work: Work, flow: Flow | None, arrival: Arrival, error: Invalid) -> None:
         event, origin = arrival.event, arrival.origin
         reason = self._pipeline.config.redact(str(error))[:2000]
+        key = self._key(flow, event)
         try:
-            payload = queues.seal_events([queues.pack_event(event, arrival.trace)], self._cipher)
+            packed = [queues.pack_event(event, arrival.trace)]
+            payload = queues.seal_events(work.state, packed, self._cipher, f"{flow.entity}:{key}" if flow else "")
         except (TypeError, ValueError) as problem:
             payload, reason = None, f"{reason} The event cannot be kept for a replay: {problem}"
         id = self._id + state.digest(flow and flow.name, _identity(arrival))[:15]
@@ -80,7 +82,7 @@ class Quarantine:
             "event",
             self._system,
             flow,
-            key=self._key(flow, event),
+            key=key,
             reason=reason,
             attempts=origin.attempts + 1,
             time=origin.received,

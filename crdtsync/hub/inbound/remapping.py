@@ -15,6 +15,8 @@ from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pieces import Reference
 from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
@@ -78,13 +80,15 @@ def _remap(link: Link, key: str, fields: Fields, moved: set[str], retyped: set[s
             link.known[name] = _converted(fields, key, name, link.known[name])
             if (edit := link.edits.get(name)) and not isinstance(edit.value, dict):
                 edit.value, edit.old = _converted(fields, key, name, edit.value), None
-        except ValueError:
+        except (Invalid, ValueError):
             del link.known[name]
         if name in moved:
             link.known.pop(name, None)
 
 
 def _converted(fields: Fields, key: str, name: str, value: Any) -> Any:
+    if Reference.parse(value):
+        return fields.stored_form(key, name, value)
     if name in fields.converters and not is_sealed(value):
         value = fields.converters[name](value)
     return fields.seal(key, {name: value})[name]

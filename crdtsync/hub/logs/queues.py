@@ -16,11 +16,14 @@ from typing import Any
 
 from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Event
+from crdtsync.hub.pieces import Missing, Pieces, Reference
 from crdtsync.hub.pii import Cipher, is_sealed
 from crdtsync.hub.state import ROW_BYTES_MAX, State
 
 MERGE = "merge"
 ENTRY_BYTES = 200_000
+IN_ROW_BYTES_MAX = ROW_BYTES_MAX // 2  # of a compressed event; a larger one is stored in pieces
+EVENT_BYTES_MAX = 16 << 20
 # An event is stored as these fields, followed by the trace context while tracing is on.  Only append to the row.
 _event_row = attrgetter(
     "resource", "data", "deleted", "id", "time", "version", "current", "own", "ref", "aliases", "previous",
@@ -29,7 +32,7 @@ _event_row = attrgetter(
 
 
 class TooLarge(ValueError):
-    """An event does not fit into a row."""
+    """An event is too large to be stored."""
 
 
 def pack_event(event: Event, trace: str = "") -> bytes:
@@ -37,8 +40,8 @@ def pack_event(event: Event, trace: str = "") -> bytes:
     packed = codec.pack((*_event_row(event), *trace.split(" ", 1)) if trace else _event_row(event))
     if len(packed) > ENTRY_BYTES:
         packed = codec.pack(zlib.compress(packed, 1))
-        if len(packed) > ROW_BYTES_MAX // 2:
-            raise TooLarge(f"An event takes {len(packed):,} bytes compressed; the limit is {ROW_BYTES_MAX // 2:,}.")
+        if len(packed) > EVENT_BYTES_MAX:
+            raise TooLarge(f"An event takes {len(packed):,} bytes compressed; the limit is {EVENT_BYTES_MAX:,}.")
     return packed
 
 
@@ -47,12 +50,39 @@ def unpack_event(packed: bytes) -> Event:
     return Event(*(codec.unpack(zlib.decompress(row)) if isinstance(row, bytes) else row))
 
 
-def seal_events(packed: list[bytes], cipher: Cipher | None) -> Any:
-    return cipher.seal(packed, "events") if cipher else packed
+def needs_pieces(store: State, packed: Sequence[bytes]) -> bool:
+    """Whether packed events are too large for a row.  Raises TooLarge if another hub could not read the pieces."""
+    size = max(map(len, packed), default=0)
+    if size > IN_ROW_BYTES_MAX and not store.rows.allows_pieces():
+        raise TooLarge(
+            f"An event takes {size:,} bytes compressed; the limit is {IN_ROW_BYTES_MAX:,} until every hub is upgraded."
+        )
+    return size > IN_ROW_BYTES_MAX
 
 
-def unseal_events(stored: Any, cipher: Cipher | None) -> list[Event]:
+def seal_events(store: State, packed: list[bytes], cipher: Cipher | None, record: str = "") -> Any:
+    """The events as an entry or a dead letter holds them.  Erasing `record` removes their pieces, if they have any."""
+    sealed = cipher.seal(packed, "events") if cipher else packed
+    if not needs_pieces(store, packed):
+        return sealed
+    content = codec.pack(sealed)
+    reference = Reference.unique(content)
+    Pieces(store.logs, store.writer).write(reference, content, record)
+    return reference.text(encrypted=cipher is not None)
+
+
+def is_kept(store: State, stored: Any) -> bool:
+    """Whether a dead letter's payload can be replayed from this node."""
+    reference = Reference.parse(stored)
+    return stored is not None and (reference is None or Pieces(store.logs).has(reference))
+
+
+def unseal_events(store: State, stored: Any, cipher: Cipher | None) -> list[Event]:
     """Raises ValueError without the right key."""
+    try:
+        stored = Pieces(store.logs).read(stored)
+    except Missing as error:
+        return [Event("", {}, error=str(error))]
     if is_sealed(stored) and cipher is None:
         raise ValueError("The events hold personal data. Restore pii_key in the hub file.")
     return [unpack_event(packed) for packed in (cipher.unseal(stored) if cipher else stored)]
@@ -78,7 +108,7 @@ def put_events(store: State, system: str, packed: Sequence[bytes], cipher: Ciphe
         size += len(one)
         if size >= ENTRY_BYTES or index == len(packed):
             events = list(packed[start:index])
-            put(store, inbox(system), {"events": seal_events(events, cipher), **entry}, len(events))
+            put(store, inbox(system), {"events": seal_events(store, events, cipher), **entry}, len(events))
             start, size = index, 0
 
 
@@ -112,6 +142,9 @@ class Reader:
 
     def done(self, entries: list[tuple[str, dict[str, Any]]]) -> None:
         self._logs.delete_all(key for key, _ in entries)
+        for _, entry in entries:
+            if reference := Reference.parse(entry.get("events")):
+                Pieces(self._logs).remove(reference)
 
     def close(self) -> None:
         self._watcher.close()

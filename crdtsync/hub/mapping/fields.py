@@ -1,29 +1,32 @@
-"""Types and encrypts the values of one entity."""
+"""Types the values of one entity, encrypts the personal ones, and replaces the large ones by references."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from crdtsync.hub import codec
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX, LargeRecord, LargeValues, may_need_references
 from crdtsync.hub.mapping.values import SIMPLE, converter, plain
 from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pieces import has_references
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity
-
-RECORD_BYTES_MAX = 128 << 10  # the sync state holds several copies of a record in one row
+from crdtsync.hub.state import State
 
 
 class Fields:
-    def __init__(self, entity: Entity, cipher: Cipher | None) -> None:
+    def __init__(self, entity: Entity, cipher: Cipher | None, store: State | None = None) -> None:
+        """Without a `store` it can neither read nor write large values."""
         self.entity, self.cipher = entity, cipher
+        self._large = None if store is None else LargeValues(entity, store)
         self.converters = {name: converter(field) for name, field in entity.fields.items()}
         self.personal = frozenset(name for name, field in entity.fields.items() if field.pii)
         self.ledgers = frozenset(name for name, field in entity.fields.items() if field.merge == "ledger")
         self.typed = {name for name, convert in self.converters.items() if convert is not plain}
 
     def convert(self, values: dict[str, Any]) -> dict[str, Any]:
-        """Convert in place.  Raises Invalid."""
+        """Convert in place.  Raises Invalid.  A record that needs references comes back as a `LargeRecord`."""
         for name, value in values.items():
             if name not in self.typed and type(value) in SIMPLE:
                 continue
@@ -36,26 +39,60 @@ class Fields:
             size = len(codec.pack(values))
         except (TypeError, ValueError):
             raise Invalid("The record has text that is not valid Unicode.") from None
-        if size > RECORD_BYTES_MAX:
-            raise Invalid(f"The record takes {size:,} bytes; the limit is {RECORD_BYTES_MAX:,}. Map fewer fields.")
-        return values
-
-    def seal(self, key: str, values: dict[str, Any]) -> dict[str, Any]:
-        """The values with the personal fields encrypted.  Without such fields it is the same dict."""
-        if not self.personal or self.cipher is None:
+        if size <= RECORD_BYTES_MAX:
             return values
-        sealed = dict(values)
-        for name in self.personal:
-            if values.get(name) is not None:
-                sealed[name] = self.cipher.seal(self.cipher.unseal(values[name]), f"{self.entity.name}:{key}/{name}")
-        return sealed
+        if self._large is None:
+            raise Invalid(f"The record takes {size:,} bytes; the limit is {RECORD_BYTES_MAX:,}. Map fewer fields.")
+        self._large.check(values, size)
+        return LargeRecord(values)
+
+    def seal(self, key: str, values: dict[str, Any], *held: Mapping[str, Any]) -> dict[str, Any]:
+        """The values as the hub stores them: personal ones encrypted, and large ones replaced by references.
+
+        `held` are the sealed values that the record has, those of the system's link first.  An equal value keeps the
+        form that it has there.  New pieces are written at once.  If nothing has to change, it is the same dict.
+        """
+        sealed, references = self._sealed(key, values, held)
+        if not references or self._large is None:
+            return sealed
+        for name, text in references.items():
+            self._large.store(key, text, sealed[name], is_held=bool(held) and held[0].get(name) == text)
+        return LargeRecord(sealed | references)
+
+    def comparable(self, key: str, values: dict[str, Any], *held: Mapping[str, Any]) -> dict[str, Any]:
+        """What `seal` would return, without writing anything."""
+        sealed, references = self._sealed(key, values, held)
+        return sealed | references if references else sealed
+
+    def _sealed(
+        self, key: str, values: dict[str, Any], held: Sequence[Mapping[str, Any]]
+    ) -> tuple[dict[str, Any], dict[str, str]]:
+        """(the values with the personal ones encrypted, the references that replace some of those)."""
+        clear = sealed = values
+        if self.personal and self.cipher is not None:
+            clear, sealed = dict(values), dict(values)
+            for name in self.personal:
+                if values.get(name) is not None:
+                    clear[name] = self._clear(values[name])
+                    sealed[name] = self.cipher.seal(clear[name], f"{self.entity.name}:{key}/{name}")
+        if self._large is None or not may_need_references(clear, held):
+            return sealed, {}
+        return sealed, self._large.references(clear, sealed, held)
 
     def unseal(self, values: Mapping[str, Any]) -> dict[str, Any]:
-        """A copy in clear text."""
-        if self.cipher is None:
+        """A copy in clear text, with large values in full.  Raises ValueError for another key or missing pieces."""
+        if self.cipher is None and not has_references(values):
             return dict(values)
-        return {name: self.cipher.unseal(value) for name, value in values.items()}
+        return {name: self._clear(value) for name, value in values.items()}
 
-    def stored_form(self, key: str, name: str, value: Any) -> Any:
+    def _clear(self, value: Any) -> Any:
+        if type(value) is not str:
+            return value
+        if self._large is not None:
+            value = self._large.pieces.read(value)
+        return value if self.cipher is None else self.cipher.unseal(value)
+
+    def stored_form(self, key: str, name: str, value: Any, *held: Mapping[str, Any]) -> Any:
         """One value from a service or a person, typed and sealed.  Raises Invalid or ValueError."""
-        return self.seal(key, self.convert(self.unseal({name: value})))[name]
+        given = {name: value}
+        return self.seal(key, self.convert(self.unseal(given)), *held, given if has_references(given) else {})[name]

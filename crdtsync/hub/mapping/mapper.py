@@ -13,6 +13,8 @@ from crdtsync.hub.expressions import MISSING
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pieces import has_references
+from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.state import KEY_BYTES_MAX
 
@@ -173,11 +175,8 @@ class Mapper:
 
     def shape(self, values: dict[str, Any]) -> dict[str, Any]:
         """Selected fields in the system's shape and in clear text.  Raises Invalid."""
-        if self.fields.personal:
-            try:
-                values = self.fields.unseal(values)
-            except ValueError as error:
-                raise Invalid(str(error)) from None
+        if self.fields.personal or has_references(values):
+            values = self._unsealed(values)
         if not self._paths:
             return values
         if self._columns:
@@ -186,6 +185,12 @@ class Mapper:
         for name, value in values.items():
             expressions.put(data, self._paths[name], value)
         return data
+
+    def _unsealed(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        try:
+            return self.fields.unseal(values)
+        except ValueError as error:
+            raise Invalid(str(error)) from None
 
     @property
     def transforms_out(self) -> bool:
@@ -196,9 +201,8 @@ class Mapper:
         data = self.shape(values)
         if self._transform_out is None:
             return data
-        visible = (
-            self.fields.unseal(record) if self.flow.pii else {n: record[n] for n in record.keys() - self._withheld}
-        )
+        visible = dict(record) if self.flow.pii else {n: record[n] for n in record.keys() - self._withheld}
+        visible |= self._unsealed({n: value for n, value in visible.items() if self.flow.pii or not is_sealed(value)})
         found = self._call("transform", self._transform_out, copy.deepcopy(data), copy.deepcopy(visible))
         if found is not None and not isinstance(found, dict):
             raise Invalid(f"The transform must return a dict or None, not {type(found).__name__}.")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import codec, compiled
-from crdtsync.hub.mapping.fields import RECORD_BYTES_MAX
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX, LargeRecord
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.pages import Arrival, Invalid, Reading
 
@@ -38,10 +38,9 @@ class FlowMapping:
 
     def _finishes(self, values: dict[str, Any]) -> bool:
         try:
-            self._mapper.finish(values)
+            return not isinstance(self._mapper.finish(values), LargeRecord)
         except Invalid:
             return False
-        return True
 
 
 def map_page(arrivals: Sequence[Arrival], flows: Sequence[FlowMapping]) -> list[Reading]:

@@ -67,7 +67,7 @@ class ServiceEdits:
         accepted = {}
         for name, value in values.items():
             try:
-                accepted[name] = self._fields.stored_form(record.key, name, value)
+                accepted[name] = self._fields.stored_form(record.key, name, value, record.merged.values)
             except (Invalid, ValueError) as error:
                 log.warning("%s: the hub ignores a write through the API: %s", record.name, error)
                 if name in self._fields.personal:

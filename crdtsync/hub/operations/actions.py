@@ -128,7 +128,7 @@ def _side(row: Row, system: str) -> Any:
 
 def _typed(store: State, row: Row, value: Any, cipher: Cipher | None) -> Any:
     """The value in the field's type, and sealed if it is personal."""
-    fields, name = Fields(describe(store).entity(row["entity"]), cipher), row["field"]
+    fields, name = Fields(describe(store).entity(row["entity"]), cipher, store), row["field"]
     if name in fields.personal and value is not None and cipher is None:
         raise Rejected(f"`{name}` is personal data. Choose a side, or give the hub file, whose key encrypts the value.")
     check_key(store, cipher)

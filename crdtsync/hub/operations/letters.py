@@ -38,13 +38,14 @@ def requeue(store: State, row: Row) -> str:
     return queue
 
 
-def _obstacle(hub: Description, row: Row) -> str:
+def _obstacle(store: State, hub: Description, row: Row) -> str:
     if row["kind"] == "delivery":
         known = any(flow.name == row["flow"] and flow.outbound for flow in hub.flows)
         return "" if known else f"The hub no longer has the outbound flow {row['flow']}."
     if not any(flow.system == row["system"] and flow.inbound for flow in hub.flows):
         return f"The hub no longer reads {row['system']}."
-    return "The event could not be kept. Send it again from its system." if row["payload"] is None else ""
+    is_kept = queues.is_kept(store, row["payload"])
+    return "" if is_kept else "The event could not be kept. Send it again from its system."
 
 
 def replay(store: State, ids: Iterable[str], *, wait: float = 10) -> list[Row]:
@@ -54,7 +55,7 @@ def replay(store: State, ids: Iterable[str], *, wait: float = 10) -> list[Row]:
     `skipped` (it cannot be replayed, and stays).
     """
     hub, rows = describe(store), [stored_letter(store, id) for id in dict.fromkeys(ids)]
-    queued = {row["id"]: requeue(store, row) for row in rows if not _obstacle(hub, row)}
+    queued = {row["id"]: requeue(store, row) for row in rows if not _obstacle(store, hub, row)}
     until, busy = state.unique_id(), set(queued.values())
     store.node.sync()
 
@@ -66,7 +67,7 @@ def replay(store: State, ids: Iterable[str], *, wait: float = 10) -> list[Row]:
     outcomes = []
     for row in rows:
         if row["id"] not in queued:
-            status, reason = "skipped", _obstacle(hub, row)
+            status, reason = "skipped", _obstacle(store, hub, row)
         elif again := store.rows.get(state.DEAD_LETTERS + row["id"].partition(COPY)[0]):
             status, reason = "failed", again["reason"]
         else:

@@ -72,7 +72,7 @@ class Reconciler:
         self._store, self._config, self._limit, self._progress = store, config, limit, progress
         self._cipher, self._published = Cipher.of(config), describe(store)
         check_key(store, self._cipher)
-        routes = list(compile_routes(config, self._cipher).values())
+        routes = list(compile_routes(config, self._cipher, store).values())
         if entity:
             self._published.entity(entity)
         self._sides = [
@@ -274,5 +274,5 @@ class Reconciler:
     def _has(self, side: Side, key: str, name: str, values: dict[str, Any]) -> bool:
         """Whether a system's value is the store's, or its own form of that."""
         ((_, merged, link),) = self._states(side, [key])
-        found = side.route.mapper.fields.seal(key, {name: values[name]})
+        found = side.route.mapper.fields.comparable(key, {name: values[name]}, link.known, merged.values)
         return name in merged.values and replace(link, known=found, pending={}).has(name, merged.values[name])

@@ -77,11 +77,11 @@ class Side:
         if not link.exists and self.writer is None:
             return [Difference("extra")]
         fields, found = self.route.mapper.fields, []
-        present = replace(link, known=fields.seal(key, values), pending={})
+        present = replace(link, known=fields.comparable(key, values, link.known, merged.values), pending={})
         for name, value in values.items():
             written = self.writer and self.writer.mapper.sends(name) and name in merged.values and not merged.held(name)
             expected = merged.values[name] if written else link.known.get(name)
-            if not (present.has(name, expected) if written else value == expected):
+            if not (present.has(name, expected) if written else present.known[name] == expected):
                 found.append(Difference("differing", name, value, expected, name in fields.personal))
         return found
 
@@ -89,7 +89,7 @@ class Side:
         """Whether the hub has missed this state of the record, as opposed to having a write outstanding."""
         if not self.flow.inbound:
             return False
-        values = self.route.mapper.fields.seal(key, self.values(event) or {})
+        values = self.route.mapper.fields.comparable(key, self.values(event) or {}, link.known)
         return not link.exists or any(link.known.get(name) != value for name, value in values.items())
 
     def obstacle(self, kind: str, merged: Merged) -> str:

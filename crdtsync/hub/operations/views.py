@@ -17,6 +17,7 @@ from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reading import chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.operations.status import outbound_lags
+from crdtsync.hub.pieces import Reference
 from crdtsync.hub.pii import MASK, is_sealed
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
@@ -194,7 +195,9 @@ def dead_letter(store: State, id: str) -> Row:
 
 def _letter(hub: Description, row: Row) -> Row:
     payload, fields = row["payload"], hub.entities[row["entity"]].fields if row["entity"] in hub.entities else {}
-    if row["kind"] == "event" and payload is not None and not is_sealed(payload):
+    if row["kind"] == "event" and (large := Reference.parse(payload)):
+        payload = f"(an event of {large.size:,} bytes, which is kept for a replay)"
+    elif row["kind"] == "event" and payload is not None and not is_sealed(payload):
         try:
             payload = queues.unpack_event(payload[0]).data
         except (TypeError, ValueError, zlib.error):

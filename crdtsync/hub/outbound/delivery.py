@@ -21,6 +21,7 @@ from crdtsync.hub.logs import queues
 from crdtsync.hub.outbound.backlog import Backlog, Due
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.outbound.weights import fitting
 from crdtsync.hub.outbound.writer import Writer
 from crdtsync.hub.pages import Item
 from crdtsync.hub.pii import masked
@@ -127,6 +128,7 @@ class Delivery:
         start = 0
         while start < len(keys):
             size = 1 if self.worker.state == "open" else self._size  # a half-open breaker probes with one record
+            size = fitting(self._pipeline.state.rows, self._flow.entity, keys[start : start + size])
             remaining, attempts = keys[start : start + size], Counter[str]()
             while remaining:
                 remaining = self._attempt(remaining, attempts, force)

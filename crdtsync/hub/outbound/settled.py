@@ -13,6 +13,7 @@ from crdtsync.hub import compiled, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.mapping.large import LargeRecord
 from crdtsync.hub.outbound.items import compiled_builder, item_for_intent
 from crdtsync.hub.pages import Invalid, Item
 from crdtsync.hub.records.stored import read_published
@@ -64,6 +65,6 @@ class SettledWrites:
             values = self._route.reading.read(event.data)
         except Invalid:
             return False
-        if values is None:
+        if values is None or isinstance(values, LargeRecord):
             return False
-        return item.values.items() <= self._route.mapper.fields.seal(item.write.key, values).items()
+        return item.values.items() <= self._route.mapper.fields.comparable(item.write.key, values).items()

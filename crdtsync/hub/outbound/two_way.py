@@ -159,7 +159,7 @@ class TwoWay:
         link.refused = self._refused(record, link, item.intent, result)
         if result.status != "ok" or not link.refused:
             self.failures.note(work, item, result, attempts)
-        after = self._snapshot(record.key, event)
+        after = self._snapshot(record.key, event, link.known | item.values)
         when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or item.intent, result.status == "ok"
@@ -181,7 +181,7 @@ class TwoWay:
         suspects = {name: value for name, value in sent.items() if name not in self._ledgers}
         return sent if EXISTS in sent else refused | (suspects or sent)
 
-    def _snapshot(self, key: str, event: Event | None) -> Snapshot | None:
+    def _snapshot(self, key: str, event: Event | None, held: Snapshot) -> Snapshot | None:
         if event is None:
             return None
         if event.deleted:
@@ -190,7 +190,7 @@ class TwoWay:
             values = self._route.reading.read(event.data)
         except Invalid:
             return None  # its webhook or the next poll is quarantined, with the reason
-        return None if values is None else {**self._mapper.fields.seal(key, values), EXISTS: True}
+        return None if values is None else {**self._mapper.fields.seal(key, values, held), EXISTS: True}
 
     def _store_link(self, record: Record, edited: list[str]) -> None:
         record.dirty[self._route.link_prefix] = self._route.rules

@@ -15,6 +15,7 @@ from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.runtime import undoing
 from crdtsync.hub.tracing.context import TraceMark
+from crdtsync.hub.upkeep import pieces
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -70,4 +71,5 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
                 link.known, link.pending = {EXISTS: True}, {}  # a system that has not reported the person may have them
                 record.links[route.link_prefix] = link.erased()
                 record.dirty[route.link_prefix] = route.rules
+    pieces.erase(pipeline, f"{entity}:{key}")
     log.info("Erased a record of %s", entity)

@@ -8,6 +8,7 @@ from functools import partial
 from crdtsync.hub.logs.metrics import Recorder
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.upkeep.escalation import Escalator
+from crdtsync.hub.upkeep.pieces import remove_unused
 from crdtsync.hub.upkeep.references import replay_unblocked
 from crdtsync.hub.upkeep.retention import Retainer
 from crdtsync.hub.worker import WAKE, Worker
@@ -31,6 +32,7 @@ class Upkeep:
         """Runs while this node merges.  Each job has a thread, so that a slow one delays no other."""
         pipeline, config = self._pipeline, self._pipeline.config
         jobs = [Worker(pipeline, "retention", Retainer(pipeline).run)]
+        jobs.append(Worker(pipeline, "large values", partial(remove_unused, pipeline)))
         if config.hub.escalation:
             jobs.append(Worker(pipeline, "escalation", Escalator(pipeline).run))
         if any(field.references for entity in config.entities.values() for field in entity.fields.values()):

@@ -6,6 +6,7 @@ import logging
 import time
 
 from crdtsync.hub import state
+from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import requeue
 from crdtsync.hub.operations.reading import is_key
 from crdtsync.hub.pipeline import Pipeline
@@ -23,7 +24,7 @@ def replay_unblocked(pipeline: Pipeline, worker: Worker) -> None:
     ready = [
         (row["time"], id)
         for id, row in store.rows.items(state.DEAD_LETTERS)
-        if row["waits_for"] and row["payload"] is not None and row["system"] in read
+        if row["waits_for"] and queues.is_kept(store, row["payload"]) and row["system"] in read
         if is_key(row["waits_for"].partition(":")[2]) and row["waits_for"] in store.bucket
     ]
     searched = time.thread_time() - began
