@@ -50,6 +50,7 @@ SENT = ROOT + "sent/"  # + digest of flow/key: a digest of what a one-way flow d
 CHANGES = ROOT + "changes/"  # + entity/segment/number: a page of the change log
 SEGMENTS = ROOT + "segments/"  # + entity/segment: where a segment of the change log ends
 CURSORS = ROOT + "cursors/"  # + flow: how far a one-way flow has delivered the change log
+GAPS = ROOT + "gaps/"  # + flow: why it has to be verified at once
 CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 have been converted
 LARGE = ROOT + "large/"  # + entity: it has had a large value
 
@@ -61,6 +62,7 @@ PIECES = ROOT + "pieces/"  # + id/number
 QUEUES = "queues/"  # + name/id
 EVENTS = "events/"  # + descending time-id-count
 EVENT_IDS = "ids/"  # + day/digest of system and id
+VERIFIED = "verified/"  # + flow: the report of its last verification
 METRICS = "metrics/"
 TRACED = "traced/"  # + digest of flow and key: the version up to which the record's sampled edits are delivered
 

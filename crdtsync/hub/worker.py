@@ -53,6 +53,7 @@ class Worker:
     ) -> None:
         self.pipeline, self.name, self.system, self.flows = pipeline, name, system, flows or []
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
+        self.details: dict[str, Any] = {}  # what its job adds to its status
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
         self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
@@ -98,7 +99,8 @@ class Worker:
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, time.time()
 
     def status(self) -> dict[str, Any]:
-        return {"state": self.state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
+        status = {"state": self.state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
+        return status | self.details
 
     def disconnect(self) -> None:
         connector, self._connector = self._connector, None
@@ -126,6 +128,10 @@ class Worker:
                     self.sleep(self._failed(error))
         self.disconnect()
 
+    def message_for(self, error: Exception) -> str:
+        """A failure as the log and the status may show it."""
+        return self.pipeline.config.redact(self._explain(error)).strip()[:1000]
+
     def _explain(self, error: Exception) -> str:
         """The message of an unexpected exception may quote a record, so it is left out where that can be personal."""
         expected = isinstance(error, Unavailable | errors.CrdtsyncError | ConnectorBug | OSError)
@@ -136,7 +142,7 @@ class Worker:
     def _failed(self, error: Exception) -> float:
         """Count and log a failure.  Returns how long to wait."""
         flow = self.flows[0] if self.flows else DEFAULTS
-        message = self.pipeline.config.redact(self._explain(error)).strip()[:1000]
+        message = self.message_for(error)
         self.failures += 1
         for each in self.flows:
             self.pipeline.stats.count(each.name, "out" if self.name.startswith("out/") else "in", "failed")

@@ -21,7 +21,7 @@ from crdtsync.hub.config.choices import choices_at
 from crdtsync.hub.config.toml_lines import key_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.spec import Entity, Field, Flow, HubConfig, Settings, System, Table
+from crdtsync.hub.spec import LATER_KEYS, Entity, Field, Flow, HubConfig, Settings, System, Table
 from crdtsync.hub.units import Seconds
 
 T = TypeVar("T", bound=Table)
@@ -148,6 +148,7 @@ class _Reader:
     def split(self, table: dict[str, Any], ours: type[T], theirs: type[Table], keys: Keys) -> tuple[T, Table]:
         """A table that has keys of the hub and keys of a connector."""
         own = [key for key in ours.__struct_encode_fields__ if key not in ("settings", "options", "fields")]
+        own = [key for key in own if key not in LATER_KEYS or key not in theirs.__struct_encode_fields__]
         self.refuse_unknown(table, keys, [*own, *theirs.__struct_encode_fields__])
         rest = {key: value for key, value in table.items() if key not in own}
         return self.convert({key: table[key] for key in own if key in table}, ours, keys), self.convert(

@@ -41,7 +41,9 @@ class Backfills:
     """Of the inbound flows of one system."""
 
     def __init__(self, pipeline: Pipeline, intake: Intake, *, can_scan: bool) -> None:
-        self._pipeline, self._rows, self._intake, self._can_scan = pipeline, pipeline.state.rows, intake, can_scan
+        self._pipeline, self._rows, self._intake, self.can_scan = pipeline, pipeline.state.rows, intake, can_scan
+        self.blocked: dict[str, str] = {}  # see `Page.blocked`
+        self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
 
     def _latest(self, route: Route) -> Backfill | None:
         row = self._rows.get(state.BACKFILLS + route.flow.name)
@@ -49,17 +51,21 @@ class Backfills:
 
     def is_complete(self, route: Route) -> bool:
         """Whether the flow, as it is now, has had its backfill or gets none."""
-        if not (self._can_scan and route.flow.backfill):
+        if not (self.can_scan and route.flow.backfill):
             return True
         latest = self._latest(route)
         return latest is not None and latest.complete == route.fingerprint
+
+    def is_running(self, route: Route) -> bool:
+        latest = self._latest(route)
+        return self.can_scan and latest is not None and latest.state == "running"
 
     def prepare(self, route: Route) -> None:
         """Call it before the flow's first event."""
         flow = route.flow
         if not self.is_complete(route):
             self._intake.filling.add(flow.name)
-        elif flow.dry_run and not (self._can_scan and flow.backfill):
+        elif flow.dry_run and not (self.can_scan and flow.backfill):
             log.warning("%s is a dry run without a backfill: the events that it reads are used up", flow.name)
 
     def restart(self, route: Route) -> None:
@@ -70,12 +76,14 @@ class Backfills:
 
     def advance(self, worker: Worker) -> bool:
         """Start or continue one backfill.  Returns False if none is due."""
-        for route in self._intake.routes:
+        routes = [route for route in self._intake.routes if route.flow.name not in self.blocked]
+        for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):
             latest = self._latest(route)
             if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
                 self.restart(route)
                 return True
             if latest is not None and latest.state == "running":
+                self._tried[route.flow.name] = time.monotonic()
                 self._scan(worker, route, latest)
                 return True
         return False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Collection
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 
@@ -14,6 +15,7 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.express import Express, Taken
+from crdtsync.hub.inbound.gaps import Gaps
 from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
@@ -31,11 +33,13 @@ Rows = dict[str, Any]
 class Intake:
     """The inbound side of one system.  Any thread may call."""
 
-    def __init__(self, pipeline: Pipeline, system: str) -> None:
+    def __init__(self, pipeline: Pipeline, system: str, verified: Collection[str] = ()) -> None:
+        """`verified` names the flows that can be verified."""
         self._pipeline, self._system = pipeline, system
         self.routes = [
             route for route in pipeline.routes.values() if route.flow.system == system and route.flow.inbound
         ]
+        self.gaps = Gaps(pipeline, self.routes, verified)
         self.filling: set[str] = set()  # see `Origin.filling`
         self._mappings = [FlowMapping(route.mapper) for route in self.routes]
         self._readers = {route.flow.name: reader_for(pipeline.config, route) for route in self.routes}
@@ -48,6 +52,8 @@ class Intake:
         """Store the effects of the events, and with the last of them `rows`, such as a position.  It does not sync."""
         if events and not origin.attempts:
             self._quarantine.check_room()
+            if not origin.baseline:
+                events = self.gaps.screen(events)
         for start in range(0, max(len(events), 1), EVENTS_AT_ONCE):
             page = events[start : start + EVENTS_AT_ONCE]
             last_rows = rows if start + EVENTS_AT_ONCE >= len(events) else None

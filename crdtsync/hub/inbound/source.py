@@ -28,7 +28,10 @@ class Source:
     def __init__(self, pipeline: Pipeline, system: str) -> None:
         with closing(new_connector(pipeline.config, system)) as connector:
             methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
-        self._pipeline, self._intake = pipeline, Intake(pipeline, system)
+            flows = [flow for flow in connector.flows if not (flow.movements or flow.dry_run)]
+            self.verified = {flow.name for flow in flows if connector.lists_records(flow)}
+        self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
+        self.gaps = self._intake.gaps
         self._flows = [route.flow for route in self._intake.routes]
         self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
         self._pages = PageReader(pipeline, system, self._intake, self._backfills, methods - {"scan"})
@@ -57,11 +60,34 @@ class Source:
     def catch_up(self, flow: Flow, waiting: Worker) -> None:
         """Return after a complete poll that began after this call, if polls bring movements of the flow's entity."""
         if "poll" in self.workers and any(other.movements and other.entity == flow.entity for other in self._flows):
-            self._poller.await_poll(self.workers["poll"], waiting)
+            self._poller.await_poll(self.workers["poll"], waiting, "Stock is corrected only after reading the orders")
 
     def _reader_of(self, flow: Flow) -> Route:
         links = self._pipeline.routes[flow.name].link_prefix
         return next(route for route in self._intake.routes if route.link_prefix == links and not route.flow.movements)
+
+    # -- for verification
+
+    def is_following(self, flow: Flow) -> bool:
+        """Whether the hub has read all of a flow's records, and now only follows their changes."""
+        if flow.name in self._backfills.blocked or self._backfills.is_running(self._reader_of(flow)):
+            return False
+        return self.has_baseline(flow) and not self._pages.unstarted
+
+    def has_read_until(self, moment: float) -> bool:
+        """Whether the stream, if there is one, has brought every change from before a time."""
+        return "stream" not in self.workers or self._pages.read_until >= moment
+
+    def poll(self, waiting: Worker) -> None:
+        """Return after a complete poll that began after this call, if the system is polled."""
+        if "poll" in self.workers:
+            self._poller.await_poll(self.workers["poll"], waiting, "The system cannot be polled")
+
+    def take_verified(self, flow: Flow, events: list[Event]) -> None:
+        """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits."""
+        for event in events:
+            event.resource, event.id, event.correlation = flow.resource or event.resource, "", "verification"
+        self._intake.apply(events, Origin("scan", time.time(), flow.name, baseline=True))
 
     # -- the jobs
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, Literal
 
 from crdtsync.hub import state
-from crdtsync.hub.connector import Page, Unavailable
+from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.connector_faults import check_page
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
@@ -32,6 +33,8 @@ class PageReader:
         self.unstarted = set(methods)  # those that have not yielded a page yet
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
         self._turns = pipeline.turns
+        self.read_until = 0.0  # every change that the system made before this time has come through the stream
+        self._reports_backlog = False
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
         # the page is stored, since every attempt would take and return messages until the system drops them.
         self._unstored: Page | None = None
@@ -52,8 +55,10 @@ class PageReader:
             position = self._apply(method, self._unstored, key, position)
             self._unstored = None
         pages: Iterator[Page] = getattr(worker.connector, method)(position)
+        asked = time.time()
         try:
             for page in pages:
+                answered = time.time()
                 if worker.stopping:
                     return False
                 check_page(page, method)
@@ -63,12 +68,17 @@ class PageReader:
                     if keeps_pages:
                         self._unstored = page
                     raise
+                if page.blocked is not None:
+                    self._note_blocked(worker, page.blocked)
+                if method == "stream":
+                    self._note_progress(worker, page, asked, answered)
                 worker.succeeded()
                 self.unstarted.discard(method)
                 if worker.paused:
                     return False
                 if page.events:
                     worker.yield_to_critical()
+                asked = time.time()
         finally:
             if hasattr(pages, "close"):
                 pages.close()
@@ -78,14 +88,8 @@ class PageReader:
 
     def _apply(self, method: Method, page: Page, key: str, position: Any) -> Any:
         """Returns the stored position."""
-        if page.rescan:
-            log.warning(
-                "%s has lost changes, so its flows are backfilled again. That does not find deletions: run "
-                "`crdtsync hub reconcile --fix` afterwards.",
-                self._system,
-            )
-            for route in self._intake.routes:
-                self._backfills.restart(route)
+        if page.gaps or page.rescan:
+            self._note_gaps(page)
         moved = page.position is not None and page.position != position
         if page.events or moved:
             self._turns.give_way()
@@ -95,6 +99,35 @@ class PageReader:
             self._store.node.sync()
             self._unsynced.discard(method)
         return self._store.rows.get(key) if moved else position  # a copy, since the connector may reuse its own
+
+    def _note_gaps(self, page: Page) -> None:
+        gaps = page.gaps or [Gap(f"{self._system} has lost changes.")]
+        for gap in gaps:
+            self._intake.gaps.note(gap, is_backfilled=page.rescan and self._backfills.can_scan)
+        for route in self._intake.routes if page.rescan else ():
+            flow = route.flow
+            is_affected = any(not gap.resource or flow.resource in ("", gap.resource) for gap in gaps)
+            if is_affected and not (page.gaps and flow.name in self._intake.gaps.verified):
+                log.warning("%s has lost changes, so it is backfilled again", flow.name)
+                self._backfills.restart(route)
+
+    def _note_blocked(self, worker: Worker, blocked: Mapping[str, str]) -> None:
+        reasons = {flow: worker.pipeline.config.redact(reason)[:1000] for flow, reason in blocked.items()}
+        for flow, reason in reasons.items() - self._backfills.blocked.items():
+            log.warning("%s is not read: %s", flow, reason)
+        self._backfills.blocked = worker.details["blocked"] = reasons
+
+    def _note_progress(self, worker: Worker, page: Page, asked: float, answered: float) -> None:
+        """Call it once a page of the stream is stored.  The times are those before and after it was yielded."""
+        if (backlog := page.backlog) is not None:
+            self._reports_backlog = True
+            worker.details["backlog"] = dataclasses.asdict(backlog)
+            if backlog.seconds is not None:
+                self.read_until = max(self.read_until, answered - backlog.seconds)
+            elif not backlog.size:
+                self.read_until = asked
+        elif not (page.events or self._reports_backlog):
+            self.read_until = asked
 
 
 class Poller:
@@ -125,12 +158,12 @@ class Poller:
             self._wanted = True
             self._changed.notify_all()
 
-    def await_poll(self, polling: Worker, waiting: Worker) -> None:
+    def await_poll(self, polling: Worker, waiting: Worker, purpose: str) -> None:
         """Return after a complete poll that began after this call.  Raises Unavailable if polls fail or are paused."""
         with self._changed:
             asked, failures = time.monotonic(), polling.failures
             self.request()
             while self._began < asked and not waiting.stopping and not waiting.paused:
                 if polling.failures > failures or polling.state == "paused":
-                    raise Unavailable(f"Stock is corrected only after reading the orders: {polling.error or 'paused'}")
+                    raise Unavailable(f"{purpose}: {polling.error or 'paused'}")
                 self._changed.wait(WAKE)

@@ -30,7 +30,7 @@ from crdtsync.hub.links.edit import (
     time_of,
 )
 from crdtsync.hub.links.intent import Intent
-from crdtsync.hub.links.snapshots import History, OwnWrite
+from crdtsync.hub.links.snapshots import History, OwnWrite, Summary
 from crdtsync.hub.state import ROW_BYTES_MAX
 
 
@@ -187,6 +187,13 @@ class Link(Struct, array_like=True):
             history.writes.append(OwnWrite(intent.since, self.version, intent.values, {}))
             self.intent = None
         return edited
+
+    def rewind(self, rules: Rules, snapshot: Snapshot) -> None:
+        """Take what the system has, or nothing if it lacks the record, as no edit.  Its earlier edits stay."""
+        self.known, self.pending, self.versions, self.intent = dict(snapshot), {}, {}, None
+        if rules.history:
+            values = {name: [value] for name, value in snapshot.items()}
+            self.history = History(Summary(self.version, values, dict(self.edits)))
 
     def assume(self, name: str, value: Any) -> None:
         """Take it that the system had this value before its first snapshot, so that the value is no edit."""

@@ -9,6 +9,7 @@ from crdtsync.hub import jsontext, state
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.dead_letters import delivery_id
 from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
@@ -100,6 +101,8 @@ def resolve(
         raise Rejected(f"Conflict {id} is no longer open: it is {row['status']}.")
     if (value is NO_VALUE) != bool(side) or not by.strip() or not reason.strip():
         raise Rejected("A resolution needs either a value or a side, a reason, and the name of who decided.")
+    if flow_conflicts.is_about_flow(row):
+        _check_flow_conflict(store, row, side)
     value = _side(row, side) if side else _typed(store, row, value, cipher)
     queues.put(store, queues.MERGE, {"resolve": id, "value": value, "by": by[:200], "reason": reason[:2000]})
     until = state.unique_id()
@@ -115,6 +118,16 @@ def resolve(
         other = f"Conflict {id} was {outcome['status']} meanwhile: {outcome['reason']}"
         raise Rejected(outcome["reason"] if outcome["status"] == "open" else other)
     return outcome
+
+
+def _check_flow_conflict(store: State, row: Row, side: str) -> None:
+    if not side:
+        sides = ", ".join(each["system"] for each in row["sides"])
+        raise Rejected(
+            f"Conflict {row['id']} is about many records, so it takes no value.", hint=f"Its sides: {sides}."
+        )
+    if store.rows.get(state.FORMAT_KEY, 1) < 2:
+        raise Rejected("A hub of an earlier version would misread this decision. Upgrade all hubs first.")
 
 
 def _side(row: Row, system: str) -> Any:

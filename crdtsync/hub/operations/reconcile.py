@@ -20,22 +20,22 @@ from crdtsync.hub import codec
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
-from crdtsync.hub.links.link import Link
-from crdtsync.hub.logs import queues
+from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.operations.actions import deliver_again
-from crdtsync.hub.operations.comparing import same
+from crdtsync.hub.operations.comparison import Comparison, Mismatch, Vanished
 from crdtsync.hub.operations.description import check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.operations.reading import chunks, record_keys, shown
-from crdtsync.hub.operations.sides import Difference, Side, side_of
+from crdtsync.hub.operations.listing import Listed, Listing
+from crdtsync.hub.operations.reading import shown
+from crdtsync.hub.operations.sameness import same
+from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pii import Cipher
-from crdtsync.hub.records.merged import Merged
-from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
+DECIDE = "The hub asks what to do in a conflict: see `crdtsync hub conflicts list`."
 
 
 class Outcome:
@@ -75,12 +75,7 @@ class Reconciler:
         routes = list(compile_routes(config, self._cipher, store).values())
         if entity:
             self._published.entity(entity)
-        self._sides = [
-            side_of(route, routes)
-            for route in routes
-            if entity in ("", route.flow.entity) and not (route.flow.movements or route.flow.dry_run)
-            if route.flow.inbound or not route.two_way
-        ]
+        self._sides = [side for side in sides_of(routes) if entity in ("", side.flow.entity)]
 
     def _named(self, name: str) -> list[Side]:
         found = [side for side in self._sides if name in ("", side.flow.system, *side.names)]
@@ -110,32 +105,9 @@ class Reconciler:
             reason = str(error) if isinstance(error, Unavailable) else f"{type(error).__name__}: {error}"
             outcome.row["error"] = self._config.redact(f"The comparison is incomplete: {reason}")[:2000]
 
-    def _require_records(self, connector: Connector, side: Side) -> None:
-        if not connector.lists_records(side.flow):
-            raise NotImplementedError
-
-    def _pages(self, connector: Connector, side: Side, outcome: Outcome) -> Iterator[list[tuple[str, Event]]]:
-        """The system's records with their keys."""
-        total, asked = None, time.time()
-        for page in connector.scan(side.flow, None):
-            total = total if page.total is None else page.total
-            for events in chunks(event for event in page.events if not event.deleted):
-                found = []
-                for event in events:
-                    event.time = asked if event.time is None else event.time  # it is no newer than the request
-                    try:
-                        found.append((side.key(event), event))
-                    except Invalid as error:
-                        outcome.add("", [Difference("invalid", found=self._config.redact(str(error)))])
-                outcome.row["read"] += len(events)
-                self._progress(side.flow.name, outcome.row["read"], total)
-                yield found
-            asked = time.time()
-
-    def _states(self, side: Side, keys: list[str]) -> Iterator[tuple[str, Merged, Link]]:
-        work = Work(self._store)
-        for record in work.records(side.flow.entity, keys):
-            yield record.key, record.merged, work.link(record, side.route.link_prefix) if side.flow.inbound else Link()
+    def _add_keyless(self, outcome: Outcome, page: Listed) -> None:
+        for reason in page.keyless:
+            outcome.add("", [Difference("invalid", found=self._config.redact(reason))])
 
     # -- against the store
 
@@ -152,64 +124,61 @@ class Reconciler:
         return results
 
     def _compare(self, connector: Connector, side: Side, outcome: Outcome, fix: bool, max_deletes: int) -> None:
-        self._require_records(connector, side)
-        # Read before the scan, so that a record which arrives or changes meanwhile is not taken for a deleted one.
-        unseen = {
-            key: link.version
-            for keys in chunks(record_keys(self._store, side.flow.entity))
-            for key, merged, link in self._states(side, keys)
-            if side.expects(merged, link)
-        }
-        unreadable = 0
-        for page in self._pages(connector, side, outcome):
-            repairs, news = [], []
-            for (key, merged, link), (_, event) in zip(self._states(side, [k for k, _ in page]), page, strict=True):
-                unseen.pop(key, None)
-                if differences := side.differences(key, event, merged, link):
-                    outcome.add(key, differences)
-                    unreadable += differences[0].kind == "invalid"
-                    if fix and (obstacle := side.obstacle(differences[0].kind, merged)):
-                        outcome.note(obstacle)
-                    elif fix:
-                        repairs.append(key)
-                        news += [event] if side.is_news(key, event, link) else []
-            self._repair(side, repairs, news)
-            outcome.row["queued"] += len(repairs)
-        undelivered, deleted = [], []
-        for keys in chunks(unseen):
-            for key, merged, link in self._states(side, keys):
-                if side.expects(merged, link) and link.version == unseen[key]:
-                    outcome.add(key, [Difference("missing")])
-                    if link.exists:
-                        deleted.append((key, link.version, link.ref))
-                    else:
-                        undelivered.append(key)
-        if not fix:
-            return
-        for keys in chunks(undelivered):
-            self._repair(side, keys, [])
-        outcome.row["queued"] += len(undelivered)
-        if deleted and outcome.row["invalid"] > unreadable and not connector.can("fetch"):
-            outcome.note("No deletion was applied, because the missing records may be those without a readable key.")
-        elif len(deleted) > max_deletes:
-            outcome.note(
-                f"No deletion was applied, because {len(deleted):,} are more than the limit of {max_deletes:,}."
-            )
-        else:
-            for some in chunks(deleted, 50):
-                self._repair(side, [], self._deletions(connector, side, some))
-            outcome.row["queued"] += len(deleted)
+        def show_progress(_asked_system: bool) -> None:
+            outcome.row["read"] = comparison.read
+            self._progress(side.flow.name, comparison.read, comparison.listing.total)
 
-    def _deletions(self, connector: Connector, side: Side, missing: list[tuple[str, float, Any]]) -> list[Event]:
-        """Paging can skip a record, so the system is asked for each one again where that is possible."""
-        refs = [ref for _, _, ref in missing if ref is not None] if connector.can("fetch") else []
-        events = connector.fetch(side.flow, refs) if refs else []
-        for key, version, ref in missing:
-            if ref is None or not refs:
-                # At the last known version, so that anything the system reports afterwards overrides it.
-                after = math.nextafter(version, math.inf) if side.route.rules.history else version
-                events.append(Event("", side.route.mapper.key_data(key), deleted=True, version=after))
-        return events
+        comparison = Comparison(self._store, side, connector, show_progress)
+        gap = verifications.open_gap(self._store, side.flow.name)
+        if fix and gap is not None and "restored" in gap.kinds:
+            outcome.note(f"Nothing was repaired, because {side.flow.system} was restored. {DECIDE}")
+            fix = False
+        for page, mismatches in comparison.listed():
+            self._add_keyless(outcome, page)
+            different = [each for each in mismatches if each.differences]
+            for each in different:
+                outcome.add(each.key, each.differences)
+            if fix:
+                self._repair_listed(side, outcome, different)
+        vanished: dict[str, Vanished] = {}
+        for mismatches in comparison.absent():
+            for each in mismatches:
+                outcome.add(each.key, each.differences)
+            vanished |= {m.key: Vanished(m.link.version, m.link.ref) for m in mismatches if m.link.exists}
+            if fix:
+                self._repair(side, undelivered := [each.key for each in mismatches if not each.link.exists], [])
+                outcome.row["queued"] += len(undelivered)
+        if fix and vanished:
+            self._delete(comparison, side, outcome, vanished, max_deletes)
+
+    def _repair_listed(self, side: Side, outcome: Outcome, mismatches: list[Mismatch]) -> None:
+        keys, news = [], []
+        for key, event, differences, merged, link in mismatches:
+            if obstacle := side.obstacle(differences[0].kind, merged):
+                outcome.note(obstacle)
+                continue
+            keys.append(key)
+            if event is not None and side.is_news(key, event, link):
+                news.append(event)
+        self._repair(side, keys, news)
+        outcome.row["queued"] += len(keys)
+
+    def _delete(
+        self, comparison: Comparison, side: Side, outcome: Outcome, vanished: dict[str, Vanished], max_deletes: int
+    ) -> None:
+        if comparison.may_be_keyless():
+            outcome.note("No deletion was applied, because the missing records may be those without a readable key.")
+        elif len(vanished) > max_deletes:
+            outcome.note(
+                f"No deletion was applied, because {len(vanished):,} are more than the limit of {max_deletes:,}."
+            )
+        elif not comparison.read:
+            verifications.note_gap(self._store, side.flow.name, "lost", "`reconcile` has found no records.")
+            outcome.note(f"No deletion was applied, because {side.flow.system} has no records at all. {DECIDE}")
+        else:
+            for events in comparison.deletions(vanished):
+                self._repair(side, [], events)
+                outcome.row["queued"] += len(events)
 
     def _repair(self, side: Side, keys: list[str], events: list[Event]) -> None:
         """Have the hub read the events, and deliver the records with these keys."""
@@ -239,9 +208,12 @@ class Reconciler:
         self, connector: Connector, side: Side, outcome: Outcome
     ) -> Iterator[tuple[str, dict[str, Any] | None]]:
         """(key, fields), where the fields are None for a record that is invalid or filtered out."""
-        self._require_records(connector, side)
-        for page in self._pages(connector, side, outcome):
-            for key, event in page:
+        listing = Listing(self._store, side, connector, None)
+        for page in listing.pages():
+            self._add_keyless(outcome, page)
+            outcome.row["read"] += len(page.records) + len(page.keyless)
+            self._progress(side.flow.name, outcome.row["read"], listing.total)
+            for key, event in page.records:
                 try:
                     yield key, side.values(event)
                 except Invalid as error:
@@ -273,6 +245,6 @@ class Reconciler:
 
     def _has(self, side: Side, key: str, name: str, values: dict[str, Any]) -> bool:
         """Whether a system's value is the store's, or its own form of that."""
-        ((_, merged, link),) = self._states(side, [key])
+        ((merged, link),) = side.states(self._store, [key])
         found = side.route.mapper.fields.comparable(key, {name: values[name]}, link.known, merged.values)
         return name in merged.values and replace(link, known=found, pending={}).has(name, merged.values[name])

@@ -4,15 +4,21 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
-from crdtsync.hub import expressions
+from crdtsync.hub import expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.operations.comparing import same
+from crdtsync.hub.operations.sameness import same
 from crdtsync.hub.pages import Invalid
-from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.merged import Merged, Published
+from crdtsync.hub.records.settled import Creation, Settled
+from crdtsync.hub.records.stored import is_settled, read_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.state import State
+
+Records = list[tuple[str, Event]]  # a system's, with their keys
 
 
 class Difference(NamedTuple):
@@ -23,7 +29,16 @@ class Difference(NamedTuple):
     personal: bool = False
 
 
-def side_of(route: Route, routes: list[Route]) -> Side:
+def sides_of(routes: list[Route]) -> list[Side]:
+    """One for each resource that the routes read or write, in their order."""
+    return [
+        _side_of(route, routes)
+        for route in routes
+        if not (route.flow.movements or route.flow.dry_run) and (route.flow.inbound or not route.two_way)
+    ]
+
+
+def _side_of(route: Route, routes: list[Route]) -> Side:
     """`route` is an inbound flow, or an outbound flow whose records are not read."""
     if not route.flow.inbound:
         return Target(route, route)
@@ -52,10 +67,52 @@ class Side:
             raise Invalid(f"The record has no key: `{self.flow.key}` is missing or empty.")
         return key
 
+    def leaves_out(self, event: Event) -> bool:
+        """Whether the `where` of a flow that reads excludes the record."""
+        try:
+            return self.flow.inbound and not event.error and not self.route.mapper.matches(event.data)
+        except Invalid:
+            return False
+
     def values(self, event: Event) -> dict[str, Any] | None:
         """The record's fields in clear text, or None if the flow filters it out.  Raises Invalid."""
         mapper = self.route.mapper
         return mapper.read(event.data) if not self.flow.inbound or mapper.matches(event.data) else None
+
+    def states(self, store: State, keys: list[str]) -> list[tuple[Merged, Link]]:
+        work = Work(store)
+        records = work.records(self.flow.entity, keys)
+        return [(record.merged, work.link(record, self.route.link_prefix)) for record in records]
+
+    def existing(self, store: State, keys: list[str]) -> list[str]:
+        """The keys without those of deleted records, which have a row but no values."""
+        rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
+        records = map(read_published, rows)
+        return [key for key, record in zip(keys, records, strict=True) if record.exists or record.values]
+
+    def doubtful(self, store: State, records: Records) -> Records:
+        """Those that need `differences`.  Most records are settled, and show that they agree without being expanded."""
+        keys = [key for key, _ in records]
+        rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
+        link_rows = store.rows.packed(self.route.link_prefix, keys)
+        return [
+            (key, event)
+            for (key, event), row, link_row in zip(records, rows, link_rows, strict=True)
+            if row is None or link_row is not None or not is_settled(row) or not self._agrees(key, event, row)
+        ]
+
+    def _agrees(self, key: str, event: Event, row: bytes) -> bool:
+        settled, name = Settled.unpack(row), self.flow.link
+        link = next((link for link in settled.links if link.name == name), None)
+        if link is None or link.pending or link.creation not in (Creation.NONE, Creation.DONE):
+            return False
+        if self.writer is not None and (link.differs or link.lacks):
+            return False
+        try:
+            values, known = self.values(event), link.known(settled.values)
+            return values is not None and self.route.mapper.fields.comparable(key, values, known) == known
+        except (Invalid, ValueError):
+            return False
 
     def expects(self, merged: Merged, link: Link) -> bool:
         """Whether the system should have the record."""
@@ -89,7 +146,12 @@ class Side:
         """Whether the hub has missed this state of the record, as opposed to having a write outstanding."""
         if not self.flow.inbound:
             return False
-        values = self.route.mapper.fields.comparable(key, self.values(event) or {}, link.known)
+        try:
+            if (values := self.values(event)) is None:
+                return False
+            values = self.route.mapper.fields.comparable(key, values, link.known)
+        except (Invalid, ValueError):
+            return True  # it becomes a dead letter
         return not link.exists or any(link.known.get(name) != value for name, value in values.items())
 
     def obstacle(self, kind: str, merged: Merged) -> str:
@@ -103,9 +165,26 @@ class Side:
 class Target(Side):
     """A system that the hub only writes.  It should have what the flow would write now."""
 
-    def _written(self, merged: Merged) -> dict[str, Any] | None:
+    def states(self, store: State, keys: list[str]) -> list[tuple[Merged, Link]]:
+        """As flows that only write see them."""
+        rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
+        return [(Merged(*astuple(read_published(row))), Link()) for row in rows]
+
+    def doubtful(self, store: State, records: Records) -> Records:
+        rows = store.rows.packed(state.merged_prefix(self.flow.entity), [key for key, _ in records])
+        return [(key, event) for (key, event), row in zip(records, rows, strict=True) if not self._has(event, row)]
+
+    def _has(self, event: Event, row: bytes | None) -> bool:
+        """Whether the system has a record exactly as it is written."""
+        try:
+            data = self._written(read_published(row))
+        except (Invalid, ValueError):
+            return False
+        return data is not None and data.items() <= event.data.items()
+
+    def _written(self, merged: Published) -> dict[str, Any] | None:
         mapper = self.route.mapper
-        if not (merged.exists and mapper.matches(mapper.fields.unseal(merged.values))):
+        if not merged.exists or (self.flow.where and not mapper.matches(mapper.fields.unseal(merged.values))):
             return None
         return mapper.write(mapper.select(merged.values), merged.values)
 

@@ -9,6 +9,7 @@ from typing import Any
 from crdtsync.hub import state
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
+from crdtsync.hub.operations import health
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.reading import backlog, instant
 from crdtsync.hub.runtime.roles import MERGE
@@ -71,12 +72,17 @@ def outbound_lags(store: State, hub: Description) -> dict[str, Lag]:
 def status(store: State) -> Row:
     """Nodes, systems, flows (one row for each direction), conflicts and dead letters.
 
-    `problems` are why data does not move, and make `healthy` false.  `warnings` need a person, but stop nothing else.
+    `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
+    person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.
     """
     hub, beats, now = describe(store), heartbeats(store), time.time()
     places = [(row["system"], row["flow"], row["kind"]) for _, row in store.rows.items(state.DEAD_LETTERS)]
     letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
-    conflicts = [(row["entity"], row["deadline"]) for _, row in store.rows.items(state.OPEN_CONFLICTS)]
+    conflicts = []
+    gaps: dict[str, str] = {}  # by flow, the id of its conflict about lost changes
+    for _, row in store.rows.items(state.OPEN_CONFLICTS):
+        conflicts.append((row["entity"], row["deadline"]))
+        gaps |= {row["flow"]: row["id"]} if row["kind"] == "gap" else {}
     lags = outbound_lags(store, hub)
     systems, flows = [], []
     for name, system in hub.systems.items():
@@ -91,6 +97,7 @@ def status(store: State) -> Row:
             if flow.outbound:
                 row = _outbound(store, flow, beat, lags.get(flow.name))
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
+    _add_health(store, hub, beats, flows, gaps)
     found = {
         "bucket": store.name,
         "nodes": [_node(name, beat) for name, beat in beats.items()],
@@ -102,7 +109,24 @@ def status(store: State) -> Row:
         "dead_letters": letters.total(),
     }
     problems = _too_old(store, beats) + _problems(hub, beats, flows)
-    return {"healthy": not problems, "problems": problems, "warnings": _warnings(found, beats), **found}
+    warnings = _warnings(found, beats)
+    overall = "failing" if problems else "degraded" if warnings else "healthy"
+    return {"healthy": not problems, "state": overall, "problems": problems, "warnings": warnings, **found}
+
+
+def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: list[Row], gaps: dict[str, str]) -> None:
+    """Give each flow's row its `verification`, and the reasons for which it is `degraded`."""
+    specs, latencies = {flow.name: flow for flow in hub.flows}, health.recent_latencies(store)
+    workers = {name for beat in beats.values() for name in beat["workers"]}
+    polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
+    for row in flows:
+        flow = specs[row["name"]]
+        sources = [each.system for each in hub.flows if each.inbound and each.entity == flow.entity]
+        polled_every = max((polled.get(system, 0) for system in sources), default=0)
+        row["verification"] = health.verification_of(store, hub, flow)
+        row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
+        if flow.name in gaps and row["direction"] == "in":
+            row["degraded"].append(f"Changes were lost. See: crdtsync hub conflicts show {gaps[flow.name]}")
 
 
 def _node(name: str, beat: Row) -> Row:
@@ -119,7 +143,7 @@ def _flow(store: State, flow: FlowInfo, direction: str, workers: list[Row]) -> R
     return {
         "name": flow.name, "direction": direction, "system": flow.system, "entity": flow.entity, "tier": flow.tier,
         "dry_run": flow.dry_run, "state": "paused" if paused else worst["state"], "error": worst["error"],
-        "backfill": backfill_progress(store, flow.name, direction),
+        "backfill": backfill_progress(store, flow.name, direction), "source_backlog": None,
     }  # fmt: skip
 
 
@@ -130,6 +154,12 @@ def _inbound(store: State, flow: FlowInfo, beat: Row, inbox: int, oldest: float 
     ages = [time.time() - oldest if oldest else 0]
     if reader := workers["stream"] or workers["poll"]:
         ages.append(beat["time"] - (reader["succeeded"] or beat["started"]))
+    stream = workers["stream"] or {}
+    if backlog_inside := stream.get("backlog"):
+        row["source_backlog"] = backlog_inside
+        ages.append(backlog_inside["seconds"] or 0 if backlog_inside["size"] else 0)
+    if (reason := stream.get("blocked", {}).get(flow.name)) and row["state"] == "running":
+        row |= {"state": "retrying", "error": reason}
     return row | {"lag": inbox, "freshness": round(max(0, *ages), 3) if workers["inbox"] else None}
 
 
@@ -179,4 +209,6 @@ def _warnings(found: Row, beats: dict[str, Row]) -> list[str]:
         warnings.append(f"Conflicts past their deadline: {found['overdue_conflicts']:,}.")
     if found["dead_letters"]:
         warnings.append(f"Dead letters that wait for a replay or a drop: {found['dead_letters']:,}.")
+    reasons = (f"{row['name']} is degraded. {reason}" for row in found["flows"] for reason in row["degraded"])
+    warnings += dict.fromkeys(reasons)
     return warnings

@@ -52,6 +52,7 @@ class Delivery:
         self._size = min(flow.batch_size, max(1, int(flow.rate))) if flow.rate else flow.batch_size
         self._serving = False  # the last look at the operators' requests found some
         self._spans = _spans(pipeline, route)
+        self.delivered_until = 0.0  # every change that was stored before this time is delivered or a dead letter
 
     # -- the pace
 
@@ -87,6 +88,7 @@ class Delivery:
 
     def _deliver_next_batch(self, backlog: Backlog) -> Due | None:
         flow, behind = self._flow, self._pipeline.behind
+        asked = time.time()
         due = backlog.next(0 if flow.tier == "batch" or flow.name in behind or self._serving else WAKE)
         if due is not None:
             self._go_on()
@@ -98,6 +100,7 @@ class Delivery:
             backlog.commit()
         if due is None or not due.more:
             behind.discard(flow.name)
+            self.delivered_until = asked
         return due
 
     def _pause_after(self, due: Due | None) -> float:

@@ -11,6 +11,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.logs import cursors
+from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
@@ -68,7 +69,10 @@ def publish(pipeline: Pipeline) -> None:
         }
         for route in pipeline.routes.values()
     ]  # fmt: skip
-    systems = {name: {"type": system.type, "nodes": system.nodes} for name, system in config.systems.items()}
+    systems = {
+        name: {"type": system.type, "nodes": system.nodes, "poll_interval": float(system.poll_interval)}
+        for name, system in config.systems.items()
+    }
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
     rows.put(state.CONFIG, {"entities": _plain(config.entities), "systems": systems, "flows": flows})
@@ -99,3 +103,8 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     for name, _ in list(store.rows.items(state.BACKFILLS)):
         if name not in routes or not routes[name].flow.inbound:
             store.rows.delete(state.BACKFILLS + name)
+    for rows, prefix in ((store.rows, state.GAPS), (store.logs, state.VERIFIED)):
+        rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in routes])
+    for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
+        if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:
+            flow_conflicts.lapse(store, id, "The flow was removed.")

@@ -9,6 +9,7 @@ from typing import Any
 from crdtsync.hub import state
 from crdtsync.hub.edits import overlaps
 from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.merge.publishing import publish
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pipeline import Pipeline
@@ -36,6 +37,9 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> No
         row = work.get(state.OPEN_CONFLICTS + id)
         if row is None or row["entity"] not in pipeline.mergers:
             log.warning("Conflict %s is no longer open, so the resolution by %s is not applied", id, by)
+            return
+        if flow_conflicts.is_about_flow(row):
+            flow_conflicts.resolve(pipeline.state, row, value, by, reason)
             return
         merger, record, name = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"]), row["field"]
         try:

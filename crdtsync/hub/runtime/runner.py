@@ -21,6 +21,8 @@ from crdtsync.hub.runtime.roles import MERGE, Roles, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.tracing.startup import spans_for
 from crdtsync.hub.upkeep import Upkeep
+from crdtsync.hub.verification.budget import Budget
+from crdtsync.hub.verification.verifier import Verifier
 from crdtsync.hub.worker import Worker
 
 if TYPE_CHECKING:
@@ -55,6 +57,7 @@ class Hub:
         self._apps: list[WebhookApp] = []
         self._server = self._listen()
         self.address = self._server.address if self._server else ""
+        self._budget = Budget()
         self._upkeep = Upkeep(self.pipeline)
         self._supervisor = Worker(self.pipeline, "roles", self._supervise)
         try:
@@ -191,7 +194,10 @@ class Hub:
             return [*merging.workers(pipeline), upkeep, Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline))]
         source = Source(pipeline, role)
         routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
-        return [*source.workers.values(), *(Delivery(pipeline, route, source).worker for route in routes)]
+        deliveries = {route.flow.name: Delivery(pipeline, route, source) for route in routes}
+        workers = [*source.workers.values(), *(delivery.worker for delivery in deliveries.values())]
+        verifier = Verifier(pipeline, role, source, deliveries, self._budget)
+        return [*workers, verifier.worker] if verifier.has_flows else workers
 
     def _write_heartbeat(self) -> None:
         beat = {

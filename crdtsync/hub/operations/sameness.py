@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import date
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -30,6 +30,23 @@ def same(one: Any, other: Any) -> bool:
     except ValueError:
         return False
     return other in (str(one), jsontext.loads(jsontext.dumps(one)))
+
+
+def is_stored_form(found: Any, written: Any) -> bool:
+    """Whether a column's type can have made one value of the other, by padding or rounding."""
+    if isinstance(found, str) and isinstance(written, str):
+        return found.rstrip(" ") == written.rstrip(" ")
+    try:
+        if isinstance(found, datetime):
+            return bool(abs(TYPES["datetime"](found) - TYPES["datetime"](written)) <= timedelta(seconds=1))
+        if isinstance(found, date):
+            return bool(found == TYPES["datetime"](written).date())
+        if isinstance(found, int | float | Decimal) and not isinstance(found, bool) and written is not None:
+            rounded, exact = TYPES["decimal"](found), TYPES["decimal"](written)
+            return bool(abs(rounded - exact) <= Decimal("0.5").scaleb(rounded.as_tuple().exponent))
+    except (ValueError, TypeError, ArithmeticError):
+        return False
+    return False
 
 
 def _same_items(one: list[Any] | dict[str, Any], other: Any) -> bool:

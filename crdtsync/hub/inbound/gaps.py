@@ -1,0 +1,87 @@
+"""Notes what a system's log has missed, and holds back a burst of deletions.  `verification/` acts on both."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from collections.abc import Collection, Sequence
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.logs import verifications
+from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import Flow
+
+log = logging.getLogger("crdtsync.hub")
+
+BRAKE_SECONDS = 60  # over which `explicit_deletes_max` counts
+
+
+class Gaps:
+    """Of the inbound flows of one system.  `verified` names those that can be verified."""
+
+    def __init__(self, pipeline: Pipeline, routes: Sequence[Route], verified: Collection[str]) -> None:
+        self._pipeline, self._store, self.verified = pipeline, pipeline.state, verified
+        self._flows = [route.flow for route in routes]
+        self._brakes = [_Brake(flow) for flow in self._flows if flow.explicit_deletes_max and flow.name in verified]
+        self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
+
+    def note(self, gap: Gap, *, is_backfilled: bool) -> None:
+        """Call it before the position after the gap is stored.  `is_backfilled`: the other flows are read again."""
+        reason = self._pipeline.config.redact(gap.reason)
+        for flow in self._flows:
+            if gap.resource and flow.resource not in ("", gap.resource):
+                continue
+            if flow.name in self.verified:
+                log.warning("%s is verified at once. %s", flow.name, reason)
+                self._open(flow, gap.kind, reason)
+            elif not (is_backfilled or flow.dry_run or flow_conflicts.open_conflicts_of(self._store, flow.name)):
+                advice = f"{reason} The flow cannot be verified, so have the system send what is missing again."
+                flow_conflicts.open_conflict(self._store, flow, "gap", advice, keep="Take note of the loss.")
+
+    def _open(self, flow: Flow, kind: verifications.GapKind, reason: str) -> None:
+        with self._pipeline.lock:
+            self._watched[flow.resource] = time.monotonic()
+            verifications.note_gap(self._store, flow.name, kind, reason)
+
+    def screen(self, events: list[Event]) -> list[Event]:
+        """The events without the deletions that are held back."""
+        if not (self._brakes or self._watched):
+            return events
+        with self._pipeline.lock:
+            for brake in self._brakes:
+                if brake.holds(events):
+                    flow, limit = brake.flow, brake.flow.explicit_deletes_max
+                    self._open(flow, "held", f"{flow.system} has deleted more than {limit:,} records in a minute.")
+                    events = [event for event in events if not brake.is_deletion(event)]
+            touched = {"", *(event.resource for event in events)}
+            self._watched |= dict.fromkeys(touched & self._watched.keys(), time.monotonic())
+        return events
+
+    def quiet_for(self, flow: Flow) -> float:
+        """Seconds since the flow's resource last had an event or a gap, counted from the first call at the earliest."""
+        with self._pipeline.lock:
+            return time.monotonic() - self._watched.setdefault(flow.resource, time.monotonic())
+
+    def stop_watching(self, flow: Flow) -> None:
+        with self._pipeline.lock:
+            self._watched.pop(flow.resource, None)
+
+
+class _Brake:
+    """Counts the deletions that a system reports for one flow."""
+
+    def __init__(self, flow: Flow) -> None:
+        self.flow = flow
+        self._times: deque[float] = deque(maxlen=flow.explicit_deletes_max + 1)  # of the latest ones
+
+    def is_deletion(self, event: Event) -> bool:
+        return event.deleted and not (event.own or event.erase) and self.flow.resource in ("", event.resource)
+
+    def holds(self, events: list[Event]) -> bool:
+        """Whether the events have deletions, and these exceed the limit."""
+        now, deletions = time.monotonic(), sum(map(self.is_deletion, events))
+        self._times.extend([now] * deletions)
+        return deletions > 0 and len(self._times) == self._times.maxlen and self._times[0] > now - BRAKE_SECONDS

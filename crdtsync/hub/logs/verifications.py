@@ -1,0 +1,72 @@
+"""The rows that say how far a flow can be trusted: its open gap, and the report of its last verification.
+
+Both are stored as dicts, by the name of the flow.  Of the two flows of a two-way link, the one that reads has them.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Literal
+
+import msgspec
+from msgspec import Struct
+
+from crdtsync.hub import state
+from crdtsync.hub.state import State
+
+GapKind = Literal["lost", "emptied", "restored", "held"]  # see `Gap`.  `held`: the hub has held deletions back
+
+
+class OpenGap(Struct):
+    """All gaps since the flow was last verified."""
+
+    id: str  # changes with every further gap
+    kinds: list[GapKind]
+    reason: str
+    since: float
+
+
+class Question(Struct):
+    """A conflict in which a verification has asked a person."""
+
+    conflict: str  # its id
+    records: int  # how many it is about
+    gap: str  # the id of the gap that was open when they were last counted, if any
+
+
+class Report(Struct):
+    fingerprint: str  # of the flow; one that has changed starts again
+    since: float  # when the hub began to verify the flow
+    finished: float | None = None  # the last complete pass; the counts are of that pass
+    records: int = 0  # that the system has, or should have
+    different: int = 0  # of them
+    drift: int = 0  # of the different ones, those that are not known to be repaired, and wait for no person
+    foreign: int = 0  # records of a target that the hub has never had
+    example: str = ""  # of the drift
+    repaired: int = 0  # records for which a repair was made, in all passes
+    question: Question | None = None
+    error: str = ""  # why the last pass did not come to its end
+    epoch: str | None = None  # see `Connector.epoch`
+
+
+def open_gap(store: State, flow: str) -> OpenGap | None:
+    row = store.rows.get(state.GAPS + flow)
+    return None if row is None else msgspec.convert(row, OpenGap)
+
+
+def note_gap(store: State, flow: str, kind: GapKind, reason: str) -> None:
+    """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
+    earlier = open_gap(store, flow) or OpenGap("", [], "", time.time())
+    if "restored" in earlier.kinds and kind != "restored":
+        reason = earlier.reason
+    gap = OpenGap(state.unique_id(), sorted({*earlier.kinds, kind}), reason[:1000], earlier.since)
+    store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
+
+
+def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
+    row = store.logs.get(state.VERIFIED + flow)
+    return msgspec.convert(row, Report) if row is not None and row["fingerprint"] == fingerprint else None
+
+
+def store_report(store: State, flow: str, report: Report) -> None:
+    store.logs.put(state.VERIFIED + flow, msgspec.to_builtins(report))

@@ -1,0 +1,74 @@
+"""Conflicts about many records of one flow.  They share the queue of `conflicts.py`, and have a `flow` but no key.
+
+| kind        | cause                                             | the system's side | the hub's side         |
+|-------------|---------------------------------------------------|-------------------|------------------------|
+| `deletions` | many records have disappeared from a system       | delete them       | keep them              |
+| `restore`   | a system has gone back to an earlier state        | follow it         | keep the later state   |
+| `gap`       | changes were lost, and the flow cannot be verified | none              | take note of the loss  |
+
+The node that runs the system opens one, and carries out the decision.  The node that merges closes it.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import Any, Literal
+
+from crdtsync.hub import state
+from crdtsync.hub.spec import STORE, Field, Flow
+from crdtsync.hub.state import State
+
+log = logging.getLogger("crdtsync.hub")
+
+Kind = Literal["deletions", "restore", "gap"]
+Row = dict[str, Any]
+
+
+def open_conflict(store: State, flow: Flow, kind: Kind, reason: str, *, follow: str = "", keep: str) -> str:
+    """Returns its id.  `follow` and `keep` say what the system's side and the hub's side will do."""
+    id, now = state.digest(state.unique_id())[:12], time.time()
+    sides = [{"system": flow.system, "value": follow, "time": now}] if follow else []
+    sides.append({"system": STORE if flow.system == "hub" else "hub", "value": keep, "time": now})
+    row = {
+        "id": id, "entity": flow.entity, "key": "", "field": "", "kind": kind, "policy": "manual", "sides": sides,
+        "value": None, "winner": "", "time": now, "correlation": "", "level": 0, "status": "open", "closed": None,
+        "priority": max([0, *(field.priority for field in flow.fields.values())]), "deadline": now + Field().deadline,
+        "by": "", "reason": reason, "flow": flow.name, "cause": reason,
+    }  # fmt: skip
+    store.rows.put(state.OPEN_CONFLICTS + id, row)
+    log.warning("%s: %s Decide with: crdtsync hub conflicts show %s", flow.name, reason, id)
+    return id
+
+
+def is_about_flow(row: Row) -> bool:
+    return "flow" in row
+
+
+def open_conflicts_of(store: State, flow: str) -> list[Row]:
+    return [row for _, row in store.rows.items(state.OPEN_CONFLICTS) if row.get("flow") == flow]
+
+
+def resolve(store: State, row: Row, value: Any, by: str, reason: str) -> None:
+    """`value` is that of the side that a person has chosen."""
+    winner = next((side["system"] for side in row["sides"] if side["value"] == value), None)
+    if winner is not None:
+        _close(store, row | {"status": "resolved", "value": value, "winner": winner, "by": by, "reason": reason})
+
+
+def lapse(store: State, id: str, reason: str) -> None:
+    """Close a conflict that needs no decision any more, if it is still open."""
+    if (row := store.rows.get(state.OPEN_CONFLICTS + id)) is not None:
+        _close(store, row | {"status": "lapsed", "reason": reason})
+
+
+def _close(store: State, row: Row) -> None:
+    with store.bucket.batch():
+        store.rows.put(state.CLOSED_CONFLICTS + row["id"], row | {"closed": time.time()})
+        store.rows.delete(state.OPEN_CONFLICTS + row["id"])
+
+
+def winner_of(store: State, id: str) -> str:
+    """The side that a person has chosen, or ""."""
+    row = store.rows.get(state.CLOSED_CONFLICTS + id)
+    return row["winner"] if row is not None and row["status"] == "resolved" else ""

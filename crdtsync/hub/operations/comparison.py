@@ -1,0 +1,146 @@
+"""Compares the records of one system with the store.  Both `reconcile` and the hub's verification are made of it."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from xxhash import xxh3_64_digest
+
+from crdtsync.hub.connector import Connector, Event
+from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.links.edit import Version
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.operations.listing import KnownRange, Listed, Listing
+from crdtsync.hub.operations.reading import chunks, record_keys
+from crdtsync.hub.operations.sides import Difference, Side
+from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.state import State
+
+KEYS_AT_ONCE = 1000
+FETCHED_AT_ONCE = 50
+
+
+class Mismatch(NamedTuple):
+    """A record of which the hub and a system have different ideas."""
+
+    key: str
+    event: Event | None  # the record in the system; None if it is absent
+    differences: list[Difference]  # empty if the system has the right values, but the hub does not know that it has
+    merged: Merged
+    link: Link
+
+
+class Vanished(NamedTuple):
+    """What the hub knew of a record that a system had, and has not listed."""
+
+    version: Version
+    ref: Any
+
+
+class KeySet:
+    """A set that takes eight bytes for each key, by keeping only its hash."""
+
+    def __init__(self) -> None:
+        self._buckets: dict[bytes, bytearray] = defaultdict(bytearray)
+
+    def update(self, keys: Iterable[str]) -> None:
+        for digest in map(xxh3_64_digest, map(str.encode, keys)):
+            self._buckets[digest[:2]] += digest
+
+    def absent(self, keys: list[str]) -> list[str]:
+        """Those of the keys that it lacks."""
+        digests, buckets = map(xxh3_64_digest, map(str.encode, keys)), self._buckets
+        return [key for key, digest in zip(keys, digests, strict=True) if digest not in buckets.get(digest[:2], b"")]
+
+
+class Comparison:
+    """One pass over a flow: first `listed`, then `absent`.
+
+    `on_step` is called after each piece of work, with whether that has asked the system.
+    """
+
+    def __init__(
+        self,
+        store: State,
+        side: Side,
+        connector: Connector,
+        on_step: Callable[[bool], None],
+        ranges: list[KnownRange] | None = None,
+    ) -> None:
+        self._store, self._side, self._connector, self._on_step = store, side, connector, on_step
+        self._seen = KeySet()
+        self.listing = Listing(store, side, connector, ranges)
+        self.started = time.time()
+        self.read = 0  # records that the system has
+        self.keyless = 0  # of them, those without a readable key
+
+    def listed(self) -> Iterator[tuple[Listed, list[Mismatch]]]:
+        """Each page of the system's records, with those that do not match."""
+        for page in self.listing.pages():
+            self._seen.update([*page.skipped, *(key for key, _ in page.records)])
+            self.read += len(page.skipped) + len(page.records) + len(page.keyless)
+            self.keyless += len(page.keyless)
+            mismatches = self.compare(page.records)
+            if page.range is not None:
+                page.range.agreed = not (mismatches or page.keyless)
+            yield page, mismatches
+            self._on_step(True)
+
+    def compare(self, records: list[tuple[str, Event]]) -> list[Mismatch]:
+        """Compare records that were read from the system with the store as it is now."""
+        side, found = self._side, []
+        doubtful = side.doubtful(self._store, records)
+        states = side.states(self._store, [key for key, _ in doubtful])
+        for (key, event), (merged, link) in zip(doubtful, states, strict=True):
+            differences = side.differences(key, event, merged, link)
+            if differences or side.is_news(key, event, link):
+                found.append(Mismatch(key, event, differences, merged, link))
+        return found
+
+    def absent(self) -> Iterator[list[Mismatch]]:
+        """The records that the system should have and has not listed, except those that changed meanwhile."""
+        for keys in chunks(record_keys(self._store, self._side.flow.entity), KEYS_AT_ONCE):
+            if found := self.expected(self._seen.absent(keys)):
+                yield found
+            self._on_step(False)
+
+    def expected(self, keys: list[str]) -> list[Mismatch]:
+        """Of records that were not listed, those that the system should have had all through the pass."""
+        side, keys = self._side, self._side.existing(self._store, keys)
+        return [
+            Mismatch(key, None, [Difference("missing")], merged, link)
+            for key, (merged, link) in zip(keys, side.states(self._store, keys), strict=True)
+            if side.expects(merged, link) and link.synced < self.started
+        ]
+
+    def may_be_keyless(self) -> bool:
+        """Whether the absent records may be those that were listed without a readable key."""
+        return self.keyless > 0 and not self._connector.can("fetch")
+
+    def deletions(self, vanished: dict[str, Vanished]) -> Iterator[list[Event]]:
+        """Ask the system again, since paging can skip a record.  Yields the events that say what became of them."""
+        can_fetch = self._connector.can("fetch")
+        for refs in chunks(
+            (each.ref for each in vanished.values() if can_fetch and each.ref is not None), FETCHED_AT_ONCE
+        ):
+            events = self._connector.fetch(self._side.flow, refs)
+            check_events(events, "fetch")
+            yield events
+            self._on_step(True)
+        gone = {key: each for key, each in vanished.items() if not can_fetch or each.ref is None}
+        for page in self.listing.pages() if gone else ():
+            for key in (*page.skipped, *(key for key, _ in page.records)):
+                gone.pop(key, None)
+            self._on_step(True)
+        for keys in chunks(gone, KEYS_AT_ONCE):
+            yield [self._deletion(key, gone[key].version) for key in keys]
+
+    def _deletion(self, key: str, version: Version) -> Event:
+        """At the last known version, so that anything that the system reports afterwards overrides it."""
+        route = self._side.route
+        after = math.nextafter(version, math.inf) if route.rules.history else version
+        return Event("", route.mapper.key_data(key), deleted=True, version=after)

@@ -1,0 +1,102 @@
+"""What the hub knows of how right and how current each flow is, and the reasons that make one degraded."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from crdtsync.hub.logs import metrics, verifications
+from crdtsync.hub.logs.stats import BOUNDS, Histogram, Totals
+from crdtsync.hub.operations.description import Description, FlowInfo
+from crdtsync.hub.operations.reading import instant
+from crdtsync.hub.state import State
+
+Row = dict[str, Any]
+RECENT_SECONDS = 30  # latency counts for the minutes that reach into this time
+SLOW_DELIVERIES_MIN = 10  # a single one after an outage says little
+STALLED_SECONDS = 10  # beyond `latency_max`, for which a backlog may last
+
+
+def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | None:
+    """None if the flow cannot be verified.  Both directions of a two-way link have the same.
+
+    Its `state` is the first that applies of `decision` (a conflict waits for a person), `failed`, `gap`, `drift`,
+    `verified`, `off` and `pending`.
+    """
+    reader = next((each for each in hub.readers(flow.entity) if flow.two_way and each.links == flow.links), flow)
+    report = verifications.load_report(store, reader.name, reader.fingerprint)
+    if report is None:
+        return None
+    gap = verifications.open_gap(store, reader.name)
+    if report.question is not None:
+        state, detail = "decision", f"See: crdtsync hub conflicts show {report.question.conflict}"
+    elif report.error:
+        state, detail = "failed", report.error
+    elif gap is not None:
+        state, detail = "gap", gap.reason
+    elif report.drift:
+        state, detail = "drift", report.example
+    else:
+        is_off = reader.verify_every is not None and not reader.verify_every
+        state, detail = "verified" if report.finished else "off" if is_off else "pending", ""
+    has_counts = report.finished is not None
+    return {
+        "state": state,
+        "detail": detail,
+        "last": instant(report.finished),
+        "age": None if report.finished is None else round(max(time.time() - report.finished, 0), 3),
+        "records": report.records if has_counts else None,
+        "agreed": max(1 - report.different / max(report.records, 1), 0) if has_counts else None,
+        "drift": report.drift,
+        "foreign": report.foreign,
+        "repaired": report.repaired,
+    }
+
+
+def recent_latencies(store: State) -> dict[str, Histogram]:
+    """By flow, from the change in the source to the target."""
+    totals = Totals()
+    for _, minute in metrics.minutes(store, time.time() - RECENT_SECONDS):
+        metrics.add(totals, minute)
+    return {flow: histogram for (flow, stage), histogram in totals.latencies.items() if stage == "total"}
+
+
+def degradations(row: Row, flow: FlowInfo, latency: Histogram | None, polled_every: float) -> list[str]:
+    """Why a flow's row in the status is degraded.  `polled_every`: the longest poll interval among its sources."""
+    reasons = list(_unverified(row["verification"])) if row["verification"] else []
+    if row["dead_letters"]:
+        reasons.append(f"Dead letters: {row['dead_letters']:,}.")
+    if flow.latency_max and row["state"] == "running" and not flow.dry_run:
+        reasons += _behind(row, flow) if row["direction"] == "in" else _slow(row, flow, latency, polled_every)
+    return reasons
+
+
+def _unverified(verification: Row) -> Iterator[str]:
+    state, detail = verification["state"], verification["detail"]
+    if state == "decision":
+        yield f"A decision waits for a person. {detail}"
+    elif state == "failed":
+        yield f"It cannot be verified. {detail}"
+    elif state == "gap":
+        yield f"A gap is not verified yet. {detail}"
+    elif state == "drift":
+        yield f"Records that differ: {verification['drift']:,}. For example, {detail}"
+
+
+def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
+    backlog = row["source_backlog"]
+    if backlog and backlog["size"] and (backlog["seconds"] or 0) > flow.latency_max + STALLED_SECONDS:
+        yield f"It is {backlog['seconds']:,.0f} s behind, and {backlog['size']:,} {backlog['unit']} wait in the system."
+
+
+def _slow(row: Row, flow: FlowInfo, latency: Histogram | None, polled_every: float) -> Iterator[str]:
+    if flow.tier == "batch":
+        return
+    if row["lag"] and row["freshness"] > flow.latency_max + STALLED_SECONDS:
+        yield f"It has a backlog, and has made no progress for {row['freshness']:,.0f} s."
+    limit = flow.latency_max + polled_every
+    if latency is not None and (p95 := metrics.percentile(latency, 0.95) or 0) > limit:
+        slow = sum(count for low, count in zip((0, *BOUNDS), latency.counts, strict=True) if low >= limit)
+        if slow >= SLOW_DELIVERIES_MIN:
+            yield f"Changes take {p95:,.1f} s to arrive (p95), and `latency_max` is {flow.latency_max:g} s."

@@ -1,0 +1,134 @@
+"""Lists a system's records for a comparison, and skips the ranges of keys that cannot differ.
+
+A range cannot differ if it agreed in an earlier listing, and neither the system's checksum of it nor the store's rows
+of its records have changed since.
+"""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+import xxhash
+
+from crdtsync.hub import state
+from crdtsync.hub.connector import Connector, Event
+from crdtsync.hub.connector_faults import check_events, check_page
+from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.state import State
+
+JOINED_MAX = 500  # neighbouring ranges with no more records than this become one
+
+
+@dataclass(slots=True)
+class KnownRange:
+    """A range of a system's keys, which begins where the one before it ends.  It takes a few bytes for each record."""
+
+    end: Any = None  # see `Range.end`
+    size: int = 0
+    checksum: str = ""
+    agreed: bool = False  # set by the comparison
+    packed_keys: bytes = b""
+    rows_digest: int = 0  # of the store's rows
+    is_full: bool = False  # the system has cut it short
+
+    @property
+    def keys(self) -> list[str]:
+        return zlib.decompress(self.packed_keys).decode().split("\0") if self.packed_keys else []
+
+
+@dataclass(slots=True)
+class Listed:
+    """A page of a listing."""
+
+    asked: float  # the records are no older than this
+    records: list[tuple[str, Event]] = field(default_factory=list)  # with their keys
+    keyless: list[str] = field(default_factory=list)  # for each record without a readable key, the reason
+    skipped: list[str] = field(default_factory=list)  # the keys of a range that cannot differ
+    range: KnownRange | None = None
+
+
+class Listing:
+    """`ranges` is what earlier listings of the flow have learnt, and is kept up to date.  Without it, all is read."""
+
+    def __init__(self, store: State, side: Side, connector: Connector, ranges: list[KnownRange] | None) -> None:
+        self._store, self._side, self._connector, self._ranges = store, side, connector, ranges
+        self.total: int | None = None  # roughly, if the system says
+
+    def pages(self) -> Iterator[Listed]:
+        """Raises NotImplementedError if the system cannot list the flow's records."""
+        if not self._connector.lists_records(self._side.flow):
+            raise NotImplementedError
+        if self._ranges is not None and self._connector.can("read_range"):
+            try:
+                yield from self._by_ranges(self._ranges)
+                return
+            except NotImplementedError:
+                self._ranges.clear()
+        yield from self._by_scan()
+
+    def _by_scan(self) -> Iterator[Listed]:
+        asked = time.time()  # a scan may read all its pages from one snapshot
+        for page in self._connector.scan(self._side.flow, None):
+            check_page(page, "scan")
+            self.total = self.total if page.total is None else page.total
+            yield self._keyed(page.events, asked)
+
+    def _by_ranges(self, ranges: list[KnownRange]) -> Iterator[Listed]:
+        ranges[:] = _joined(ranges) or [KnownRange()]
+        index, after = 0, None
+        while index < len(ranges):
+            known, asked = ranges[index], time.time()
+            keys = known.keys if known.agreed else []
+            checksum = known.checksum if known.agreed and self._rows_digest(keys) == known.rows_digest else ""
+            found = self._connector.read_range(self._side.flow, after, known.end, checksum)
+            if found.events is None:
+                yield Listed(asked, skipped=keys)
+            else:
+                check_events(found.events, "read_range")
+                page = self._keyed(found.events, asked)
+                page.range = self._known_range(page, found.end, found.checksum)
+                page.range.is_full = found.end != known.end
+                rest = [KnownRange(known.end)] if page.range.is_full else []
+                ranges[index : index + 1] = [page.range, *rest]
+                yield page
+            index, after = index + 1, ranges[index].end
+
+    def _known_range(self, page: Listed, end: Any, checksum: str) -> KnownRange:
+        keys = [key for key, _ in page.records]
+        packed_keys = zlib.compress("\0".join(keys).encode(), 1) if keys else b""
+        size = len(keys) + len(page.keyless)
+        return KnownRange(end, size, checksum, False, packed_keys, self._rows_digest(keys))
+
+    def _rows_digest(self, keys: list[str]) -> int:
+        rows = self._store.rows.packed(state.merged_prefix(self._side.flow.entity), keys)
+        return xxhash.xxh3_64_intdigest(b"\0".join([row or b"" for row in rows]))
+
+    def _keyed(self, events: list[Event], asked: float) -> Listed:
+        page = Listed(asked)
+        for event in events:
+            if event.deleted:
+                continue
+            try:
+                page.records.append((self._side.key(event), event))
+            except Invalid as error:
+                if not self._side.leaves_out(event):
+                    page.keyless.append(str(error))
+            if event.time is None:
+                event.time = asked
+        return page
+
+
+def _joined(ranges: list[KnownRange]) -> list[KnownRange]:
+    """Inserts split ranges and deletions empty them, so small ones are put together again."""
+    joined: list[KnownRange] = []
+    for each in ranges:
+        if joined and not (joined[-1].is_full or each.is_full) and joined[-1].size + each.size <= JOINED_MAX:
+            joined[-1] = KnownRange(each.end, joined[-1].size + each.size)
+        else:
+            joined.append(each)
+    return joined

@@ -1,0 +1,20 @@
+"""Verifies every flow that can be read back, and repairs what the logs have missed.
+
+A *pass* compares all records of one flow with the store, by the comparison that `reconcile` uses too.  Passes run in
+the background within a budget.  After a gap, one runs at once and at full speed.
+
+- A difference counts only if no change in flight can explain it.
+- What a system that the hub reads has is an edit that was missed.  Any other system is written to again.
+- A record that has vanished from a system counts as deleted only after a second look, and only in small numbers.
+- Many deletions, and whatever a restore has reverted, wait for a person.
+
+| module      | job                                                                   |
+|-------------|-----------------------------------------------------------------------|
+| `verifier`  | the thread of one system: chooses the next flow, and watches epochs   |
+| `budget`    | how long a pass rests between its steps                               |
+| `timing`    | how it waits for the changes that are in flight                       |
+| `passes`    | one pass: judges each mismatch, and counts                            |
+| `repairs`   | takes in missed edits, and has records delivered again                |
+| `attempts`  | remembers the differences that a repair has not cured                 |
+| `questions` | asks a person, and remembers the answer                               |
+"""

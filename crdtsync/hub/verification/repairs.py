@@ -1,0 +1,66 @@
+"""Takes in the edits that were missed, and has records delivered again.  It writes to no system itself."""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from crdtsync.hub import state
+from crdtsync.hub.connector import Event
+from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.operations.actions import deliver_again
+from crdtsync.hub.operations.comparison import Mismatch
+from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.pipeline import Pipeline
+
+RECORDS_AT_ONCE = 250  # under the pipeline's lock
+
+
+class Repairs:
+    """For one pass."""
+
+    def __init__(self, pipeline: Pipeline, side: Side, source: Source) -> None:
+        self._pipeline, self._side, self._source = pipeline, side, source
+        self.has_queued = False  # deliveries, whose success only another pass can show
+
+    @cached_property
+    def lettered(self) -> set[str]:
+        """The keys of the records that have a dead letter in this flow."""
+        letters = self._pipeline.state.rows.items(state.DEAD_LETTERS)
+        return {letter["key"] for _, letter in letters if letter["flow"] in self._side.names}
+
+    def take(self, events: list[Event]) -> None:
+        for some in chunks(events, RECORDS_AT_ONCE):
+            self._source.take_verified(self._side.flow, some)
+
+    def deliver(self, mismatches: list[Mismatch]) -> None:
+        """Write the hub's values again.  A write that the system has answered, but does not show, is given up first."""
+        self._rewind([each for each in mismatches if each.link.pending])
+        self._queue(mismatches)
+
+    def overrule(self, mismatches: list[Mismatch]) -> None:
+        """Note what the system has as no edit, so that the hub's values stay and are written back."""
+        self._rewind(mismatches)
+        self._queue(mismatches)
+
+    def _queue(self, mismatches: list[Mismatch]) -> None:
+        if (writer := self._side.writer) is not None:
+            for keys in chunks((each.key for each in mismatches), min(writer.flow.batch_size, 1000)):
+                deliver_again(self._pipeline.state, writer.flow.name, keys)
+                self.has_queued = True
+
+    def _rewind(self, mismatches: list[Mismatch]) -> None:
+        side, route = self._side, self._side.route
+        for some in chunks(mismatches, RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                records = work.records(side.flow.entity, [each.key for each in some])
+                for record, (key, event, _, _, compared) in zip(records, some, strict=True):
+                    link = work.link(record, route.link_prefix)
+                    if (link.version, link.synced) != (compared.version, compared.synced):
+                        continue  # the hub has heard from the system since
+                    values = None if event is None else side.values(event)
+                    if values is not None:
+                        values = {**route.mapper.fields.seal(key, values, link.known), EXISTS: True}
+                    link.rewind(route.rules, values or {})
+                    record.dirty[route.link_prefix] = route.rules

@@ -1,0 +1,67 @@
+"""How a pass waits: for its budget, and for the changes that are in flight."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+
+from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.logs import queues
+from crdtsync.hub.operations.reading import backlog
+from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.verification.budget import Pace
+from crdtsync.hub.worker import WAKE, Worker
+
+
+class Timing:
+    """Of one pass.  `go_on` raises if the pass has to be given up.  Without a `pace`, the pass does not rest."""
+
+    def __init__(
+        self,
+        worker: Worker,
+        flow: Flow,
+        source: Source,
+        delivery: Delivery | None,
+        go_on: Callable[[], None],
+        pace: Pace | None,
+    ) -> None:
+        self._worker, self._source, self._go_on, self._pace = worker, source, go_on, pace
+        self._flow, self._delivery = flow, delivery
+        self._polled_at = 0.0 if "poll" in source.workers else math.inf  # when the last poll that it asked for began
+
+    def rest(self, *, used_quota: bool) -> None:
+        """Call it after each step."""
+        until = self._pace.end_step(used_quota=used_quota) if self._pace else 0
+        self._worker.yield_to_critical()
+        self._go_on()
+        while (left := until - time.monotonic()) > 0:
+            self._worker.sleep(min(left, WAKE))
+            self._go_on()
+        if self._pace:
+            self._pace.begin_step()
+
+    def has_caught_up(self, moment: float) -> bool:
+        """Whether the hub has read all that the system reported before a time."""
+        if not self._flow.inbound:
+            return True
+        _, oldest = backlog(self._worker.pipeline.state, queues.inbox(self._flow.system))
+        return self._source.has_read_until(moment) and self._polled_at >= moment and (oldest or math.inf) > moment
+
+    def catch_up(self, moment: float) -> None:
+        """Wait until it has."""
+        began = time.monotonic()
+        if self._flow.inbound and self._polled_at < moment:
+            self._polled_at = time.time()
+            self._source.poll(self._worker)
+        while not self.has_caught_up(moment):
+            self._worker.sleep(WAKE / 10)
+            self._go_on()
+        self._go_on()
+        if self._pace:
+            self._pace.leave_out(time.monotonic() - began)
+
+    def delivered_until(self) -> float:
+        """The time before which all changes have been delivered to the system."""
+        return math.inf if self._delivery is None else self._delivery.delivered_until

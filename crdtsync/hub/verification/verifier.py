@@ -1,0 +1,238 @@
+"""The thread that verifies the flows of one system, one pass at a time."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from crdtsync import errors
+from crdtsync.hub import state
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.logs import queues, verifications
+from crdtsync.hub.logs.verifications import OpenGap, Report
+from crdtsync.hub.operations.sides import Side, sides_of
+from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.verification.attempts import Attempts
+from crdtsync.hub.verification.budget import Budget, Pace
+from crdtsync.hub.verification.passes import Memory, Pass
+from crdtsync.hub.verification.timing import Timing
+from crdtsync.hub.worker import WAKE, Worker
+
+log = logging.getLogger("crdtsync.hub")
+
+EVERY_IF_CHEAP, EVERY_OTHERWISE = 30.0, 3600.0  # s from the end of a pass to the next
+EPOCH_SECONDS = 2.0  # between the questions to a target whether it has lost its data
+QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as over
+QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
+RETRY_SECONDS_MAX = 60.0
+
+
+class Interrupted(Exception):
+    """A pass was given up, and starts again later."""
+
+
+class Schedule:
+    """What the verifier keeps in memory about one flow."""
+
+    def __init__(self, side: Side, report: Report, every: float, delivery: Delivery | None) -> None:
+        self.side, self.flow, self.report, self.every, self.delivery = side, side.flow, report, every, delivery
+        self.memory = Memory([], Attempts())
+        self.due = (report.finished or report.since) + every if every else math.inf
+        self.confirms = False  # the next pass is to show that repairs have worked
+        self.hurries = False  # and they followed a gap
+        self.failures, self.retry_at = 0, 0.0
+        self.gap_seen: tuple[str, float] = ("", 0)  # the id of the open gap, and when the verifier first saw it
+        if report.error or report.drift:
+            self.due = 0
+
+
+class Verifier:
+    def __init__(
+        self, pipeline: Pipeline, system: str, source: Source, deliveries: Mapping[str, Delivery], budget: Budget
+    ) -> None:
+        self._pipeline, self._store, self._source, self._budget = pipeline, pipeline.state, source, budget
+        routes = [route for route in pipeline.routes.values() if route.flow.system == system]
+        is_cheap = connector_class(pipeline.config.systems[system].type).scans_cheaply
+        self._schedules = [
+            self._schedule_for(side, deliveries, EVERY_IF_CHEAP if is_cheap else EVERY_OTHERWISE)
+            for side in sides_of(routes)
+            if side.flow.name in source.verified
+        ]
+        self._epochs_due = 0.0
+        self.has_flows = bool(self._schedules)
+        self.worker = Worker(pipeline, f"verify/{system}", self._run, system)
+
+    def _schedule_for(self, side: Side, deliveries: Mapping[str, Delivery], default_every: float) -> Schedule:
+        flow, fingerprint = side.flow, side.route.fingerprint
+        if (report := verifications.load_report(self._store, flow.name, fingerprint)) is None:
+            verifications.store_report(self._store, flow.name, report := Report(fingerprint, time.time()))
+        every = default_every if flow.verify_every is None else flow.verify_every
+        return Schedule(side, report, every, deliveries[side.writer.flow.name] if side.writer else None)
+
+    # -- which flow is next
+
+    def _run(self, worker: Worker) -> None:
+        self._watch_epochs(is_idle=True)
+        now = time.time()
+        due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
+        schedule = self._most_urgent() or next(filter(self._is_ready, due), None)
+        if schedule is None:
+            worker.sleep(WAKE)
+        else:
+            self._verify(schedule)
+        worker.succeeded()
+
+    def _most_urgent(self) -> Schedule | None:
+        return next((each for each in self._schedules if self._is_urgent(each) and self._is_ready(each)), None)
+
+    def _is_urgent(self, schedule: Schedule) -> bool:
+        """Whether the flow has a gap that no pass has seen, an answer from a person, or repairs after either."""
+        gap, question = verifications.open_gap(self._store, schedule.flow.name), schedule.report.question
+        if gap is not None and (question is None or question.gap != gap.id):
+            return self._has_calmed_down(schedule, gap)
+        is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
+        return is_answered or schedule.hurries
+
+    def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
+        """What is missing in the middle of a reload, or of a burst of deletions, is not what will be missing."""
+        if not {"emptied", "held"}.intersection(gap.kinds):
+            return True
+        if schedule.gap_seen[0] != gap.id:
+            schedule.gap_seen = gap.id, time.monotonic()
+        waited = time.monotonic() - schedule.gap_seen[1]
+        return self._source.gaps.quiet_for(schedule.flow) >= QUIET_SECONDS or waited >= QUIET_WAIT_MAX
+
+    def _is_ready(self, schedule: Schedule) -> bool:
+        flow, delivery = schedule.flow, schedule.delivery
+        if time.monotonic() < schedule.retry_at or not self._is_running(schedule):
+            return False
+        gap = verifications.open_gap(self._store, flow.name)
+        if gap is not None and not self._has_calmed_down(schedule, gap):
+            return False
+        if delivery is None or schedule.side.writer is None:
+            return True
+        has_first_copy = flow.inbound or delivery.delivered_until > 0
+        return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
+
+    def _is_running(self, schedule: Schedule) -> bool:
+        if any(self._pipeline.paused(route.flow) for route in schedule.side.routes):
+            return False
+        return not schedule.flow.inbound or self._source.is_following(schedule.flow)
+
+    # -- targets that lose their data
+
+    def _watch_epochs(self, *, is_idle: bool) -> None:
+        """In the middle of a pass, a failure is the pass's."""
+        if time.monotonic() < self._epochs_due:
+            return
+        for schedule in self._schedules:
+            if not schedule.flow.inbound and self._is_running(schedule) and self.worker.connector.can("epoch"):
+                try:
+                    self._note_epoch(schedule, self.worker.connector.epoch(schedule.flow))
+                except NotImplementedError:
+                    continue
+                except errors.Closed:
+                    raise
+                except Exception:
+                    if not is_idle:
+                        continue
+                    self.worker.disconnect()
+                    schedule.due = min(schedule.due, time.time()) if schedule.every else math.inf  # to report why
+        self._epochs_due = time.monotonic() + EPOCH_SECONDS
+
+    def _note_epoch(self, schedule: Schedule, epoch: str) -> None:
+        flow, known = schedule.flow, schedule.report.epoch
+        if known not in (None, epoch):
+            reason = f"{flow.system} may have lost its data: it was restarted, emptied or replaced."
+            log.warning("%s is verified at once. %s", flow.name, reason)
+            with self._pipeline.lock:
+                verifications.note_gap(self._store, flow.name, "lost", reason)
+        if known != epoch:
+            self._store_report(schedule, replace(schedule.report, epoch=epoch))
+
+    # -- a pass
+
+    def _verify(self, schedule: Schedule) -> None:
+        flow, is_urgent = schedule.flow, self._is_urgent(schedule)
+        gap = verifications.open_gap(self._store, flow.name)
+
+        def go_on() -> None:
+            self._watch_epochs(is_idle=False)
+            if self.worker.stopping or not self._is_running(schedule):
+                raise Interrupted
+            if verifications.open_gap(self._store, flow.name) != gap or (not is_urgent and self._most_urgent()):
+                raise Interrupted
+
+        pace = None if is_urgent else Pace(self._budget)
+        timing = Timing(self.worker, flow, self._source, schedule.delivery, go_on, pace)
+        try:
+            connector, question = self.worker.connector, schedule.report.question
+            done = Pass(self._pipeline, schedule.side, self._source, connector, timing, schedule.memory, gap, question)
+            done.run()
+            self._finish(schedule, done, gap, was_urgent=is_urgent)
+        except Interrupted:
+            pass
+        except errors.Closed:
+            raise
+        except NotImplementedError:
+            self._give_up(schedule)
+        except Exception as error:
+            self._note_failure(schedule, self.worker.message_for(error))
+        finally:
+            self.worker.disconnect()
+
+    def _finish(self, schedule: Schedule, done: Pass, gap: OpenGap | None, *, was_urgent: bool) -> None:
+        flow, counts, before = schedule.flow, done.counts, schedule.report
+        question = done.questions.ask()
+        if counts.repaired:
+            log.warning("%s: verification repairs records that differed: %d", flow.name, counts.repaired)
+        report = replace(
+            before,
+            finished=time.time(),
+            records=counts.records,
+            different=counts.different,
+            drift=counts.drift,
+            foreign=counts.foreign,
+            example=counts.example,
+            repaired=before.repaired + counts.repaired,
+            question=question,
+            error="",
+        )
+        self._store_report(schedule, report)
+        with self._pipeline.lock:
+            if gap is not None and question is None and verifications.open_gap(self._store, flow.name) == gap:
+                self._store.rows.delete(state.GAPS + flow.name)
+                self._source.gaps.stop_watching(flow)
+        schedule.confirms = done.repairs.has_queued and (gap is not None or not schedule.confirms)
+        schedule.hurries = schedule.confirms and was_urgent and question is None
+        schedule.due = time.time() + (0 if schedule.confirms and question is None else schedule.every or math.inf)
+        schedule.failures = 0
+
+    def _note_failure(self, schedule: Schedule, message: str) -> None:
+        if self.worker.stopping:
+            return
+        if message != schedule.report.error:
+            log.warning("%s cannot be verified: %s", schedule.flow.name, message)
+            self._store_report(schedule, replace(schedule.report, error=message))
+        schedule.memory = Memory([], Attempts())  # the ranges may no longer fit the table
+        schedule.failures += 1
+        longest = RETRY_SECONDS_MAX if self.worker.connector.scans_cheaply else EVERY_OTHERWISE
+        schedule.retry_at = time.monotonic() + min(2.0 ** min(schedule.failures - 1, 20), longest)
+
+    def _give_up(self, schedule: Schedule) -> None:
+        """The connector cannot list this flow's records after all."""
+        name = schedule.flow.name
+        self._schedules.remove(schedule)
+        self._source.verified.discard(name)
+        self._store.logs.delete(state.VERIFIED + name)
+        self._store.rows.delete(state.GAPS + name)
+
+    def _store_report(self, schedule: Schedule, report: Report) -> None:
+        verifications.store_report(self._store, schedule.flow.name, report)
+        schedule.report = report

@@ -1,0 +1,412 @@
+"""Continuous verification, on systems in memory whose records the tests change behind their logs."""
+
+import dataclasses
+import time
+
+import pytest
+
+from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable, state
+from crdtsync.hub.operations import Rejected, actions, letters, views
+from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.operations.status import status
+from crdtsync.hub.verification import budget, passes, verifier
+from tests.hub import fakes
+from tests.hub.helpers import flow, ready, settle, system, until
+
+OFTEN = "verify_every = 0.05\nlatency_max = 0\n"
+AFTER_GAPS = "verify_every = 0\nlatency_max = 0\n"
+
+
+class Database(fakes.Log):
+    """Also reads ranges, has an epoch, and yields the pages that a test puts into `memory.pages`."""
+
+    scans_cheaply = True
+
+    def stream(self, position):
+        for page in super().stream(position):
+            while not page.events and getattr(self.memory, "pages", None):
+                yield self.memory.pages.pop(0)
+            while page.events and getattr(self.memory, "stalled", False):
+                time.sleep(0.005)
+            yield page
+
+    def epoch(self, flow):
+        return getattr(self.memory, "epoch", "")
+
+    def expires(self, flow):
+        return getattr(self.memory, "expires", False)
+
+    def read_range(self, flow, after, until, known):
+        memory = self.memory
+        if getattr(memory, "hides_rows", False):
+            raise Unavailable("The role cannot see all rows.")
+        with memory.lock:
+            ids = sorted(id for resource, id in memory.records if resource == flow.resource)
+            rows = [dict(memory.get(id, None, flow.resource)) for id in ids if (after or "") < id <= (until or "~")]
+            if repr(rows) == known:
+                return Range(until, known, None)
+            memory.calls.append(("range", after))
+            events = [Event(flow.resource, row, version=len(memory.log), current=True) for row in rows[:10]]
+            return Range(rows[9]["id"] if len(rows) > 10 else until, repr(rows[:10]), events)
+
+
+class Shop(fakes.Shop, Database):
+    """Without marks on the hub's writes."""
+
+
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch):
+    monkeypatch.setattr(budget, "SHARE", 1)
+    monkeypatch.setattr(passes, "COMMIT_SLACK", 0.05)
+    monkeypatch.setattr(verifier, "EPOCH_SECONDS", 0.05)
+    monkeypatch.setattr(verifier, "QUIET_SECONDS", 0.3)
+
+
+@pytest.fixture
+def start(hub, systems):
+    """An ERP with 25 items, a cache that is only written to, and optionally a branch that is read and written."""
+
+    def start(erp=OFTEN, cache=OFTEN, branch=None, direction="in", kind="Database", entity=""):
+        for number in range(25):
+            systems["erp"].put(f"{number:02}", name="Lamp", price=number)
+        text = f"[entities.item]\n{entity}\n" + flow("erp", direction, erp) + flow("cache", "out", cache)
+        text += flow("branch", "both", branch) if branch else ""
+        for name, type in (("erp", kind), ("cache", "Database"), ("branch", "Database")):
+            text += system(name, type).replace("tests.hub.fakes", __name__)
+        running = ready(hub(text))
+        until(lambda: len(systems["cache"].records) == 25)
+        settle(running, systems)
+        return running
+
+    return start
+
+
+def found(running):
+    return status(running.pipeline.state)
+
+
+def verification(running, name):
+    return next(row["verification"] for row in found(running)["flows"] if row["name"] == f"{name}.item")
+
+
+def await_passes(running, name, number=2):
+    for _ in range(number):
+        last = verification(running, name)["last"]
+        until(lambda: verification(running, name)["last"] != last)  # noqa: B023
+
+
+def await_healthy(running):
+    until(lambda: found(running)["state"] == "healthy")
+
+
+def report_gap(memory, kind):
+    memory.pages = [Page(gaps=[Gap("The log has a gap.", kind)], rescan=kind == "lost")]
+
+
+def question(running):
+    until(lambda: verification(running, "erp")["state"] == "decision")
+    (conflict,) = views.conflict_log(running.pipeline.state, status="open")
+    return conflict
+
+
+def decide(running, side):
+    actions.resolve(running.pipeline.state, question(running)["id"], side=side, by="test", reason="Checked.")
+
+
+def lose(memory, *numbers):
+    with memory.lock:
+        for number in numbers:
+            del memory.records["", f"{number:02}"]
+
+
+def test_missed_edits_inserts_and_a_few_deletions_reach_every_system(start, systems):
+    running, erp = start(branch=OFTEN), systems["erp"]
+    with erp.lock:
+        erp.records["", "03"]["price"], erp.records["", "new"] = 99, {"id": "new", "name": "Desk", "price": 1}
+        lose(erp, 4, 5)
+    until(lambda: erp.records == systems["cache"].records == systems["branch"].records)
+    assert (erp.get("03", "price"), len(erp.records)) == (99, 24)
+    await_passes(running, "erp")
+    await_healthy(running)
+    report = verification(running, "erp")
+    assert [report[name] for name in ("state", "records", "agreed", "repaired")] == ["verified", 24, 1, 4]
+
+
+def test_a_target_is_repaired_and_keeps_the_rows_that_the_hub_never_had(start, systems):
+    running, erp, cache = start(), systems["erp"], systems["cache"]
+    erp.delete("06")
+    until(lambda: not cache.get("06"))
+    with cache.lock:
+        cache.records["", "01"]["name"] = "Edited by hand"
+        cache.records["", "06"], cache.records["", "theirs"] = {"id": "06"}, {"id": "theirs"}
+        lose(cache, 2)
+    until(lambda: cache.records == erp.records | {("", "theirs"): {"id": "theirs"}})
+    await_passes(running, "cache")
+    await_healthy(running)
+    assert verification(running, "cache")["foreign"] == 1
+
+
+@pytest.mark.parametrize("setting", ["creates = false", "backfill = false", "expires"])
+def test_a_missing_record_is_no_drift_where_the_flow_would_not_create_it(start, systems, setting):
+    systems["cache"].expires = setting == "expires"
+    running, cache = start(cache=OFTEN + setting * ("=" in setting)), systems["cache"]
+    lose(cache, 2)
+    cache.records["", "01"]["name"] = "Stale"
+    until(lambda: cache.get("01", "name") == "Lamp")
+    await_passes(running, "cache")
+    assert (cache.get("02"), verification(running, "cache")["state"]) == (None, "verified")
+
+
+def test_without_repair_drift_is_only_reported(start, systems):
+    running = start(OFTEN + "repair = false", OFTEN + "repair = false")
+    systems["cache"].records["", "01"]["name"] = "Edited by hand"
+    lose(systems["erp"], 2)
+    until(lambda: [verification(running, name)["drift"] for name in ("erp", "cache")] == [1, 1])
+    await_passes(running, "cache")
+    assert found(running)["warnings"] == [
+        "erp.item is degraded. Records that differ: 1. For example, item:02 is missing.",
+        "cache.item is degraded. Records that differ: 1. For example, item:01 differs in `name`.",
+    ]
+    assert (found(running)["state"], verification(running, "cache")["agreed"]) == ("degraded", 0.96)
+    assert systems["cache"].get("02")
+
+
+def test_a_target_that_alters_a_value_is_reported_and_one_that_rounds_is_not(start, systems):
+    running, cache = start(), systems["cache"]
+
+    def store_differently(write):
+        cache.put(write.key, name=write.data["name"][:4], price=round(write.data["price"]))
+        return Result()
+
+    cache.answer = store_differently
+    systems["erp"].put("01", price=1.25)
+    systems["erp"].put("02", name="Too long for the column")
+    until(lambda: verification(running, "cache")["drift"] == 1)
+    await_passes(running, "cache", 10)
+    assert verification(running, "cache")["detail"] == "item:02 differs in `name`."
+    writes = [event.data["id"] for event in cache.log[25:]]
+    assert (writes.count("01"), writes.count("02") <= 7) == (2, True)
+
+
+def test_a_target_that_has_lost_its_data_is_filled_at_once(start, systems):
+    running, cache = start(AFTER_GAPS, AFTER_GAPS), systems["cache"]
+    until(lambda: running.pipeline.state.logs.get(state.VERIFIED + "cache.item")["epoch"] == "")
+    assert verification(running, "cache")["state"] == "off"
+    cache.records.clear()
+    cache.epoch = "restarted"
+    until(lambda: cache.records == systems["erp"].records)
+    until(lambda: verification(running, "cache")["state"] == "verified")
+
+
+def test_changes_in_flight_are_no_differences(start, systems):
+    running, erp = start(branch=OFTEN), systems["erp"]
+    erp.stalled = True
+    erp.put("01", price=50)
+    erp.delete("02")
+    reads = len(erp.calls)
+    until(lambda: len(erp.calls) > reads)
+    await_passes(running, "cache")
+    assert systems["cache"].get("02")
+    erp.stalled = False
+    for number in range(200):
+        systems["branch" if number % 2 else "erp"].put(f"{number % 20 + 3:02}", price=number)
+        time.sleep(0.003)
+    for name in ("erp", "branch", "cache"):
+        await_passes(running, name)
+        assert verification(running, name)["repaired"] == 0
+
+
+def test_only_ranges_that_have_changed_are_read_again(start, systems):
+    running, erp, cache = start(), systems["erp"], systems["cache"]
+    await_passes(running, "erp", 3)
+    await_passes(running, "cache", 3)
+    erp.calls.clear(), cache.calls.clear()
+    await_passes(running, "erp")
+    assert erp.calls == cache.calls == []
+    cache.answer = lambda write: Result()  # it drops the write, so only the store's side of the range changes
+    erp.put("12", price=50)
+    until(lambda: verification(running, "cache")["drift"] == 1)
+
+
+@pytest.mark.parametrize("kind", ["Database", "Shop"])
+@pytest.mark.parametrize("side", ["erp", "hub"])
+def test_many_inferred_deletions_wait_for_a_person(start, systems, kind, side):
+    running, erp, cache = (
+        start(OFTEN + "deletes_max = 3", direction="both", kind=kind),
+        systems["erp"],
+        systems["cache"],
+    )
+    lose(erp, 1, 2, 3, 4)
+    conflict = question(running)
+    assert (conflict["kind"], conflict["flow"]) == ("deletions", "erp.item")
+    assert conflict["reason"] == "Records that are gone from erp: 4. Among their keys: 01, 02, 03, 04."
+    assert found(running)["warnings"] == [
+        f"erp.item is degraded. A decision waits for a person. See: crdtsync hub conflicts show {conflict['id']}"
+    ]
+    with pytest.raises(Rejected, match="takes no value"):
+        actions.resolve(running.pipeline.state, conflict["id"], value=1, by="test", reason="Checked.")
+    erp.put("10", price=50)
+    until(lambda: cache.get("10", "price") == 50)
+    await_passes(running, "erp")
+    assert (len(cache.records), question(running)["id"]) == (25, conflict["id"])
+    decide(running, side)
+    until(lambda: erp.records == cache.records and len(erp.records) == (21 if side == "erp" else 25))
+    await_healthy(running)
+    erp.put("01", name="Desk", price=7)
+    until(lambda: cache.get("01") == {"id": "01", "name": "Desk", "price": 7})
+
+
+def test_an_empty_table_always_waits_and_the_conflict_lapses_when_it_is_filled_again(start, systems):
+    running, erp = start(AFTER_GAPS), systems["erp"]
+    rows = dict(erp.records)
+    erp.records.clear()
+    (result,) = Reconciler(running.pipeline.state, running.config).with_store("erp", fix=True)
+    assert (result["missing"], result["queued"], question(running)["kind"]) == (25, 0, "deletions")
+    erp.put("new", name="Desk")
+    report_gap(erp, "lost")
+    await_passes(running, "erp", 1)
+    assert (len(systems["cache"].records), question(running)["kind"]) == (26, "deletions")
+    erp.records |= rows
+    report_gap(erp, "lost")
+    await_healthy(running)
+    assert [row["status"] for row in views.conflict_log(running.pipeline.state)] == ["lapsed"]
+
+
+def test_an_answer_does_not_cover_records_that_vanished_after_the_question(start, systems):
+    running, erp = start(AFTER_GAPS + "deletes_max = 1"), systems["erp"]
+    lose(erp, 1, 2)
+    report_gap(erp, "lost")
+    first = question(running)
+    lose(erp, *range(3, 20))
+    decide(running, "erp")
+    until(lambda: [row for row in views.conflict_log(running.pipeline.state, status="open") if row != first])
+    assert ("erp: 19." in question(running)["reason"], len(systems["cache"].records)) == (True, 25)
+
+
+def test_after_a_truncation_the_hub_waits_for_the_reload(start, systems):
+    running, erp, cache = start(AFTER_GAPS), systems["erp"], systems["cache"]
+    erp.records.clear()
+    report_gap(erp, "emptied")
+    until(lambda: not erp.pages)
+    for number in range(20):
+        erp.put(f"{number:02}", name="Reloaded", price=number)
+    until(lambda: cache.records == erp.records)
+    await_healthy(running)
+    assert sorted(write.key for write in cache.writes if write.deleted) == ["20", "21", "22", "23", "24"]
+
+
+@pytest.mark.parametrize(("direction", "side"), [("in", "erp"), ("in", "hub"), ("both", "erp"), ("both", "hub")])
+def test_after_a_restore_new_writes_flow_and_the_rest_waits_for_a_person(start, systems, direction, side):
+    running, erp, cache = start(AFTER_GAPS, branch=AFTER_GAPS, direction=direction), systems["erp"], systems["cache"]
+    backup = {key: dict(row) for key, row in erp.records.items()}
+    erp.put("01", price=50), erp.delete("02"), erp.put("later", name="Desk", price=1)
+    until(lambda: cache.records == erp.records == systems["branch"].records)
+    settle(running, systems)
+    unlogged = {("", "after"): {"id": "after", "name": "Mat", "price": 2}}
+    good, restored = erp.records | unlogged, backup | unlogged
+    erp.records = {key: dict(row) for key, row in restored.items()}
+    report_gap(erp, "restored")
+    assert "Records that differ there: 2. Records that are gone: 1." in question(running)["reason"]
+    (result,) = Reconciler(running.pipeline.state, running.config).with_store("erp", fix=True)
+    assert (result["different"], result["queued"]) == (3, 0)
+    until(lambda: cache.records == good)
+    decide(running, side)
+    expected = restored if side == "erp" else good
+    until(lambda: cache.records == systems["branch"].records == expected)
+    until(lambda: erp.records == (expected if direction == "both" else restored))
+    await_healthy(running)
+    report_gap(erp, "lost")
+    await_passes(running, "erp", 1)
+    assert (verification(running, "erp")["agreed"], cache.records) == (1, expected)
+
+
+def test_a_gap_outlasts_a_restart_and_a_failure_to_verify_it(start, hub, systems):
+    running, erp = start(AFTER_GAPS), systems["erp"]
+    erp.hides_rows = True
+    lose(erp, 1)
+    report_gap(erp, "lost")
+    until(
+        lambda: (
+            found(running)["warnings"] == ["erp.item is degraded. It cannot be verified. The role cannot see all rows."]
+        )
+    )
+    running.stop()
+    assert systems["cache"].get("01")
+    erp.hides_rows = False
+    with type(running)(running.node, running.config) as again:
+        until(lambda: not systems["cache"].get("01"))
+        await_healthy(again)
+
+
+def test_the_brake_holds_a_burst_of_explicit_deletions(start, systems):
+    running, erp, cache = start(AFTER_GAPS + "explicit_deletes_max = 3"), systems["erp"], systems["cache"]
+    erp.delete("00")
+    until(lambda: not cache.get("00"))
+    erp.stalled = True
+    for number in range(1, 20):
+        erp.delete(f"{number:02}")
+    erp.stalled = False
+    assert "has deleted more than 3 records in a minute" in question(running)["reason"]
+    assert len(cache.records) >= 22
+    decide(running, "erp")
+    until(lambda: cache.records == erp.records)
+
+
+def test_a_missed_edit_that_is_refused_becomes_one_dead_letter(start, systems):
+    running = start(entity='rules = { positive = "price >= `0`" }')
+    store = running.pipeline.state
+    systems["erp"].records["", "01"]["price"] = -1
+    until(lambda: found(running)["dead_letters"])
+    await_passes(running, "erp", 3)
+    (letter,) = views.dead_letters(store)
+    letters.drop(store, [letter["id"]])
+    await_passes(running, "erp", 3)
+    assert (found(running)["dead_letters"], verification(running, "erp")["state"]) == (0, "drift")
+
+
+def test_a_write_whose_echo_and_effect_were_lost_is_made_again(start, systems):
+    running, branch = start(branch=OFTEN), systems["branch"]
+    branch.answer = lambda write: Result()
+    systems["erp"].put("01", price=50)
+    until(lambda: verification(running, "branch")["drift"] == 1)
+    branch.answer = lambda write: None
+    until(lambda: branch.get("01", "price") == 50)
+
+
+def test_a_gap_in_a_flow_that_cannot_be_verified_has_to_be_acknowledged(start, systems, monkeypatch):
+    monkeypatch.setattr(Database, "lists_records", lambda self, flow: False)
+    running = start()
+    systems["erp"].pages = [Page(gaps=[Gap("The topic was created again.")])]
+    until(lambda: found(running)["state"] == "degraded")
+    (conflict,) = views.conflict_log(running.pipeline.state)
+    assert (conflict["kind"], verification(running, "erp")) == ("gap", None)
+    actions.resolve(running.pipeline.state, conflict["id"], side="hub", by="test", reason="Sent again.")
+    await_healthy(running)
+
+
+def test_the_status_shows_a_backlog_inside_the_source_and_a_flow_that_is_blocked(start, systems):
+    running, backlog = start("latency_max = 1"), Backlog(5000, "bytes", 60)
+    systems["erp"].pages = [Page(backlog=backlog)]
+    until(lambda: found(running)["flows"][0]["source_backlog"] == dataclasses.asdict(backlog))
+    assert found(running)["warnings"] == [
+        "erp.item is degraded. It is 60 s behind, and 5,000 bytes wait in the system."
+    ]
+    systems["erp"].pages = [Page(blocked={"erp.item": "The table has no column 'price'."})]
+    until(lambda: found(running)["problems"] == ["erp.item (in): The table has no column 'price'."])
+    systems["erp"].pages = [Page(backlog=Backlog(0), blocked={})]
+    await_healthy(running)
+
+
+def test_slow_deliveries_make_a_flow_degraded(start, systems):
+    running = start(cache="latency_max = 20")
+    for number in range(20):
+        systems["erp"].emit(Event("", {"id": f"{number:02}", "price": 50}, time=time.time() - 40))
+        systems["erp"].records["", f"{number:02}"]["price"] = 50
+    until(lambda: any("cache.item is degraded. Changes take" in text for text in found(running)["warnings"]))
+    assert found(running)["healthy"]
+
+
+def test_a_pass_rests_for_nineteen_times_its_work(monkeypatch):
+    monkeypatch.undo()
+    shared = budget.Budget()
+    assert (shared.spend(100, 0.1), shared.spend(101, 0.1), shared.spend(200, 0.1)) == (102, 104, 202)
