@@ -34,6 +34,18 @@ def key_columns(flow: Flow) -> list[str]:
     return columns_in([flow.movements.document] if flow.movements else flow.key_paths)
 
 
+def used_columns(flow: Flow, columns: Collection[str]) -> set[str]:
+    """Those of a table's columns that an inbound flow reads."""
+    paths = [*flow.key_paths, *flow.map.values(), flow.where]
+    if moved := flow.movements:
+        paths += [moved.document, moved.lines, moved.id, moved.amount, moved.at]
+    is_code = bool(flow.transform or expressions.FUNCTION.fullmatch(flow.where))
+    if is_code or any("@" in path or "*" in path for path in paths) or not (flow.map or flow.fields or moved):
+        return set(columns)
+    named = {*columns_in(paths), *(() if flow.map or moved else flow.fields)}
+    return named.intersection(columns)
+
+
 def missing_columns(flow: Flow, columns: Collection[str]) -> Iterator[tuple[str, str]]:
     """(key in the hub file, column) for each column that a flow names and its table lacks."""
     used = {"key": key_columns(flow), "map": [] if flow.transform else columns_in(flow.map.values())}

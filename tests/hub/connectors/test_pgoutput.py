@@ -168,8 +168,7 @@ def test_a_row_that_is_cut_off_is_refused(implementation):
 
 @each_implementation
 def test_the_events_of_a_transaction_share_its_id(implementation):
-    truncate = b"T" + struct.pack(">IBI", 1, 0, TABLE)
-    messages = [begin(731), change(b"I", ROW), with_old_row(b"D", b"K", ROW, ()), truncate]
+    messages = [begin(731), change(b"I", ROW), with_old_row(b"D", b"K", ROW, ()), change(b"I", ROW)]
     *first, second = decode(implementation, [*messages, begin(2**32 - 1), change(b"U", ROW)])
     assert [event.transaction for event in (*first, second)] == ["731", "731", "731", "4294967295"]
     assert first[0].transaction is first[1].transaction

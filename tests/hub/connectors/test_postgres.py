@@ -102,6 +102,12 @@ class Database:
     def stream(self, position=None, **flow):
         return Stream(self.connector(**flow), position)
 
+    def beside(self, stream, **flow):
+        """A connector of the hub that has stored a stream's position."""
+        connector = self.connector(**flow)
+        connector.stream_position = lambda: stream.position
+        return connector
+
     def stop(self, stream):
         stream.close()
         self.wait(f"SELECT FROM pg_replication_slots WHERE slot_name = '{self.slot}' AND NOT active")
@@ -284,7 +290,7 @@ def test_a_slot_that_the_file_names_is_not_dropped(db):
 
 
 def test_a_table_that_a_migration_replaced_is_published_again(db, monkeypatch):
-    monkeypatch.setattr(replication, "CATALOG_SECONDS", 0)
+    monkeypatch.setattr(replication, "LOOK_SECONDS", 0)
     stream = db.stream()
     db.run(f"DROP TABLE products; {PRODUCTS}")
     stream.until(lambda page: page.rescan)
@@ -300,21 +306,6 @@ def test_a_partitioned_table_is_added_later(db):
     db.run("INSERT INTO products (sku) VALUES ('ignored'); INSERT INTO rest VALUES ('A')")
     assert not stream.first.rescan and [(e.resource, e.data) for e in stream.take(1)] == [("parts", {"sku": "A"})]
     assert [event.data for event in db.scanned(resource="parts")] == [{"sku": "A"}]
-
-
-def test_a_restored_server_needs_an_offset_that_keeps_versions_growing(db):
-    position = {"lsn": 1 << 40, "tables": {}}
-    with pytest.raises(Unavailable, match=r"lsn_offset = \d+") as caught:
-        db.stream(position)
-    stream = db.stream(position, system=str(caught.value).partition("Set ")[2].partition(" for")[0])
-    db.run("INSERT INTO products (sku) VALUES ('A')")
-    assert stream.first.rescan and stream.take(1)[0].version > position["lsn"] << 12
-
-
-def test_truncate_is_reported(db):
-    stream = db.stream()
-    db.run("TRUNCATE products")
-    assert "crdtsync hub reconcile --fix" in stream.take(1)[0].error
 
 
 def test_edits_of_a_mapped_column_that_was_renamed_are_not_skipped(db):

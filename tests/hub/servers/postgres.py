@@ -1,6 +1,7 @@
 """A PostgreSQL server with logical decoding.  Import both fixtures: `postgres_dsn` needs `postgres_server`."""
 
 import itertools
+import shutil
 import signal
 import subprocess
 from contextlib import closing
@@ -79,6 +80,25 @@ class PostgresServer(Server):
         self.process.send_signal(signal.SIGINT)
         self.process.wait()
         self.process = None
+
+    def save(self):
+        """Keep a snapshot of the disk.  Unless the server is stopped, it must be idle."""
+        subprocess.run(["cp", "-a", "data", "snapshot"], cwd=self.folder, check=True)
+        (self.folder / "snapshot/postmaster.pid").unlink(missing_ok=True)
+
+    def restore(self):
+        """Go back to the snapshot."""
+        self.kill()
+        shutil.rmtree(self.folder / "data")
+        (self.folder / "snapshot").rename(self.folder / "data")
+        self.start()
+
+    def backup(self, *, standby):
+        """A server, not yet started, from a base backup of this one.  It has no slots."""
+        other = PostgresServer(**self.settings)
+        options = ["-d", self.dsn(), "-D", "data", "--checkpoint=fast", "--no-sync", *["-R"] * standby]
+        subprocess.run([self.bin / "pg_basebackup", *options], cwd=other.folder, check=True, **self.user)
+        return other
 
     def create_database(self):
         name = f"test{next(self.numbers)}"

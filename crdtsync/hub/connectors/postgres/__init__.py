@@ -8,8 +8,18 @@
 | `rows`        | rows to events, and their versions                        |
 | `pgoutput`    | the parser of the replication protocol                    |
 | `publication` | creates the publication and the slot                      |
+| `position`    | what the hub stores of the stream                         |
+| `lineage`     | tells a restart from a failover and a restore             |
+| `shapes`      | finds migrations in the catalog                           |
+| `watch`       | keeps tables published, and reports their gaps            |
+| `progress`    | the backlog in the slot                                   |
+| `completion`  | reads the values that the stream leaves out               |
 | `replication` | follows the slot, and confirms what the hub has stored    |
-| `snapshot`    | scans a table while the stream runs                       |
+| `paging`      | pages of rows that are bounded in bytes                   |
+| `horizon`     | the version of rows that are read while the stream runs   |
+| `visibility`  | finds rows that the role cannot see                       |
+| `snapshot`    | scans a table, or compares a range of it by checksum      |
+| `epoch`       | tells when a target may have lost rows                    |
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |
 | `checks`      | `crdtsync hub check`                                      |
@@ -17,30 +27,41 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
-from crdtsync.hub.connectors.postgres import checks, snapshot
+from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
+from crdtsync.hub.connectors.postgres import checks
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.epoch import Epochs
+from crdtsync.hub.connectors.postgres.lineage import is_recognised
+from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.replication import Replication
 from crdtsync.hub.connectors.postgres.settings import Options, Settings
+from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.writer import Writer
 from crdtsync.hub.spec import Flow, System
+
+RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
 
 
 class Postgres(Connector):
     Settings = Settings
     Options = Options
     marks_own_writes = True
+    scans_cheaply = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         self.db = Database(self.settings)
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
+        self._epochs = Epochs(self.db)
+        self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
+        self._offset: int | None = None  # it holds for as long as the connection does
 
     def validate(self) -> list[Problem]:
         return list(checks.validate(self.flows))
@@ -50,20 +71,53 @@ class Postgres(Connector):
             return list(checks.check(self.db, self.publication, self.flows))
 
     def stream(self, position: Any) -> Iterator[Page]:
-        with unavailable_on_error(), closing(Replication(self.db, self.publication)) as replication:
-            yield from replication.follow(position)
+        with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:
+            yield from replication.follow()
 
     def lists_records(self, flow: Flow) -> bool:
         return bool(flow.options.mode != "outbox")
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         with unavailable_on_error():
-            yield from snapshot.scan(self.db, flow, self.flows, position)
+            yield from Snapshot(self.db, flow, self.flows, self._offset_for(flow)).scan(position)
+
+    def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
+        with unavailable_on_error():
+            snapshot = self._passes.get(flow.name)
+            if after is None or snapshot is None or snapshot.table != self.db.table(flow.resource):
+                snapshot = self._passes[flow.name] = Snapshot(self.db, flow, self.flows, self._offset_for(flow))
+            return snapshot.read_range(after, until, known)
+
+    def epoch(self, flow: Flow) -> str:
+        with unavailable_on_error():
+            return self._epochs.of(flow.resource)
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         with unavailable_on_error():
             slot = self.publication.slot if self.publication.flows else ""
-            return Writer(self.db, flow, self.flows, slot).write(writes)
+            return Writer(self.db, flow, self.flows, slot, self._offset_for(flow) or 0).write(writes)
 
     def close(self) -> None:
         self.db.close()
+        self._passes, self._offset = {}, None
+
+    def _offset_for(self, flow: Flow) -> int | None:
+        """What versions add to this server's LSNs; None if no flow reads the table, whose rows then need none."""
+        if not any(reader.resource == flow.resource for reader in self.publication.flows):
+            return None
+        deadline = time.monotonic() + RECOGNITION_SECONDS
+        while self._offset is None:
+            stored, setting = self.stream_position(), self.settings.lsn_offset
+            if not stored:
+                return int(setting)
+            position = Position.load(stored, setting)
+            if is_recognised(self.db, self.publication, position):
+                self._offset = position.offset
+            elif time.monotonic() < deadline:
+                time.sleep(RECOGNITION_SECONDS / 8)
+            else:
+                raise Unavailable(
+                    f"The server may have been restored or replaced. The table {flow.resource} waits until the hub has "
+                    f"read its log: see that the hub runs, and that no inbound flow of {self.system.name} is paused."
+                )
+        return self._offset

@@ -85,7 +85,7 @@ def _replication(db: Database, publication: Publication, user: str) -> Iterator[
     if state is None and slots >= slots_max:
         fix = f"ALTER SYSTEM SET max_replication_slots = {slots_max + 10};"
         yield Problem(f"The server has no free replication slot. {RESTART} {fix}", key="dsn")
-    if state and state[1]:
+    if state and state.lost:
         message = f"The slot {publication.slot} has lost its log. The hub will replace it and read the tables again."
         yield Problem(message, key="slot", warning=True)
     if unlimited:

@@ -32,7 +32,13 @@ SESSION = """
     SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'
 """
 AS_TEXT = dict.fromkeys(extensions.string_types, extensions.UNICODE)  # psycopg2's compiled caster, for every type
+AS_BYTES = dict.fromkeys(extensions.string_types, extensions.BYTES)
+# The server encodings whose text can have bytes that stand for no character, with the codec of the other bytes.
+UNCHECKED_ENCODINGS = {"SQL_ASCII": "utf-8", **{f"WIN{page}": f"cp{page}" for page in (874, *range(1250, 1259))}}
+AS_STORED = "SELECT set_config('client_encoding', current_setting('server_encoding'), {local})"  # converts no text
 OPEN_TRANSACTION = (extensions.TRANSACTION_STATUS_INTRANS, extensions.TRANSACTION_STATUS_INERROR)
+
+OTHER_KINDS = {"v": "a view", "m": "a materialized view", "f": "a foreign table", "S": "a sequence", "i": "an index"}
 
 TABLE = """
     SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind, relreplident, relpersistence = 'p',
@@ -41,7 +47,8 @@ TABLE = """
                 (SELECT typtype IN ('b', 'e') AND typarray != 0 AND typdelim = ',' AND typname != 'json'
                     AND (atttypmod < 0 OR typname IN ('numeric', 'timestamp', 'timestamptz', 'varchar'))
                     FROM pg_type WHERE oid = atttypid),
-                CASE WHEN atttypid = 'varchar'::regtype AND atttypmod >= 0 THEN atttypmod - 4 END
+                CASE WHEN atttypid = 'varchar'::regtype AND atttypmod >= 0 THEN atttypmod - 4 END,
+                attlen < 0 AND atttypid != 'numeric'::regtype
             ) ORDER BY attnum)
             FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
         (SELECT json_agg(json_build_array(
@@ -56,7 +63,7 @@ TABLE = """
                 '"RI_FKey_cascade_upd"'::regproc, '"RI_FKey_setnull_upd"'::regproc, '"RI_FKey_setdefault_upd"'::regproc
             )))
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE c.oid = to_regclass($1) AND relkind IN ('r', 'p')
+    WHERE c.oid = to_regclass($1::text) AND relkind IN ('r', 'p')
 """
 
 
@@ -68,6 +75,7 @@ class Column:
     generated: bool
     scalar: bool  # an array of its type takes the same texts as the column, with the exception of `length_max`
     length_max: int | None  # of a varchar
+    unbounded: bool = False  # a value can take megabytes
 
 
 @dataclass
@@ -113,19 +121,40 @@ class MissingTable(Unavailable):
     """A flow's resource does not exist."""
 
 
+class NotATable(Unavailable):
+    """A flow's resource is a view or the like."""
+
+
+def explain(error: psycopg2.Error) -> str:
+    message = error.diag.message_primary or " ".join(str(error).split())
+    advice = " `crdtsync hub check` shows what to change." if (error.pgcode or "")[:2] in ("42", "55") else ""
+    return f"PostgreSQL: {message.rstrip('.')}.{advice}"
+
+
 @contextmanager
 def unavailable_on_error() -> Iterator[None]:
     try:
         yield
     except psycopg2.Error as error:
-        message = error.diag.message_primary or " ".join(str(error).split())
-        advice = " `crdtsync hub check` shows what to change." if (error.pgcode or "")[:2] in ("42", "55") else ""
-        raise Unavailable(f"PostgreSQL: {message.rstrip('.')}.{advice}") from None
+        raise Unavailable(explain(error)) from None
 
 
 def table_name(resource: str) -> str:
     """A resource, `table` or `schema.table`, in SQL."""
     return ".".join(map(quote, resource.split(".", 1)))
+
+
+def tree_sql(oid: str) -> str:
+    """A query for a table and its partitions: their `oid`, and the transaction that `joined` each to its parent.
+
+    Unlike pg_partition_tree, it takes no locks.
+    """
+    return f"""
+        WITH RECURSIVE tree (oid, joined) AS (
+            SELECT {oid}, '' UNION ALL
+            SELECT inhrelid, i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = tree.oid
+            WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
+        SELECT * FROM tree"""
 
 
 class Database:
@@ -135,7 +164,7 @@ class Database:
         self.settings = settings
         self._opened: list[Any] = []
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
-        self._prepared: bool | None = None  # whether the session has the query TABLE; None: not yet tried
+        self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
 
     def connect(self, factory: Any = None) -> Any:
         """Another connection, which `close` closes too."""
@@ -156,7 +185,7 @@ class Database:
 
     def close(self) -> None:
         self.__dict__.pop("connection", None)
-        self._prepared = None
+        self._prepared = set()
         while self._opened:
             self._opened.pop().close()
 
@@ -168,6 +197,45 @@ class Database:
             cursor.execute(statement, parameters or None)
             rows: list[Any] = cursor.fetchall() if cursor.description else []
             return rows
+
+    @property
+    def unchecked_codec(self) -> str:
+        """The database's codec if the server may refuse to send some of its text as UTF-8, or an empty string."""
+        return UNCHECKED_ENCODINGS.get(self.connection.info.parameter_status("server_encoding"), "")
+
+    def texts(self, statement: str) -> list[Any]:
+        """The rows of a statement as text.  A byte that is no character becomes a surrogate, which the hub refuses."""
+        if not (codec := self.unchecked_codec):
+            return self.query(statement, as_text=True)
+        with self.connection.cursor() as cursor:
+            cursor.string_types = AS_BYTES
+            cursor.execute(f"{AS_STORED.format(local='true')}; {statement}")
+            rows = cursor.fetchall()
+        return [[None if raw is None else raw.decode(codec, "surrogateescape") for raw in row] for row in rows]
+
+    def storable(self, text: str) -> str | bytes:
+        """A value from `texts` in a form that the hub can store."""
+        try:
+            return text.encode().decode()
+        except UnicodeError:
+            return text.encode(self.unchecked_codec, "surrogateescape")
+
+    def text_literal(self, value: str | bytes) -> str:
+        """A value from `storable` in SQL."""
+        return "E'" + "".join(f"\\x{byte:02x}" for byte in value) + "'" if type(value) is bytes else self.literal(value)
+
+    def prepared(self, name: str, statement: str, argument: str) -> list[Any]:
+        """The rows of a frequent catalog query with one parameter.  Planning it costs far more than running it."""
+        literal = self.literal(argument)
+        if self._prepared is not None:
+            try:
+                if name not in self._prepared:
+                    self.query(f"PREPARE {name} AS {statement}")
+                    self._prepared.add(name)
+                return self.query(f"EXECUTE {name} ({literal})")
+            except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
+                self._prepared = None  # a pooler gives each transaction another session
+        return self.query(statement.replace("$1", literal))
 
     def one(self, statement: str, *parameters: Any) -> Any:
         rows = self.query(statement, *parameters)
@@ -195,30 +263,33 @@ class Database:
     def table(self, resource: str) -> Relation:
         return self._describe(table_name(resource), resource)
 
+    def oid_of(self, resource: str) -> int | None:
+        oid: int | None = self.one("SELECT to_regclass(%s)::oid", table_name(resource))
+        return oid
+
     def partitions(self, table: Relation) -> list[Relation]:
-        query = "SELECT relid::text FROM pg_partition_tree(%s::oid) WHERE isleaf"
+        query = (
+            f"SELECT oid::regclass::text FROM ({tree_sql('%s::oid')}) t JOIN pg_class USING (oid) WHERE relkind != 'p'"
+        )
         return [self._describe(name, name) for (name,) in self.query(query, table.oid)] if table.partitioned else []
 
     def _describe(self, name_sql: str, shown: str) -> Relation:
-        if not (rows := self._catalog_rows(name_sql)):
-            raise MissingTable(f"The database has no table {shown!r}. Create it, or correct `resource`.")
+        if not (rows := self.prepared("crdtsync_table", TABLE, name_sql)):
+            raise self._why_missing(name_sql, shown)
         oid, schema, name, sql, kind, identity, logged, attributes, index_rows, reactive = rows[0]
         columns = {name: Column(type_, self.parser(oid), *rest) for name, type_, oid, *rest in attributes or ()}
         indexes = [Index(*row) for row in index_rows or ()]
         reported = list(columns) if identity == "f" else next((i.columns for i in indexes if i.identity), [])
         return Relation(oid, schema, name, sql, kind == "p", logged, columns, indexes, reported, reactive)
 
-    def _catalog_rows(self, name_sql: str) -> list[Any]:
-        """Every batch asks, and planning the query costs several times as much as running it.  So it is prepared."""
-        argument = self.literal(name_sql)
-        if self._prepared is not False:
-            prepare = "" if self._prepared else f"PREPARE crdtsync_table (text) AS {TABLE};"
-            try:
-                self._prepared = True
-                return self.query(f"{prepare} EXECUTE crdtsync_table ({argument})")
-            except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
-                self._prepared = False  # a pooler gives each transaction another session
-        return self.query(TABLE.replace("$1", argument))
+    def _why_missing(self, name_sql: str, shown: str) -> Unavailable:
+        kind = self.one("SELECT relkind FROM pg_class WHERE oid = to_regclass(%s)", name_sql)
+        if kind is None:
+            return MissingTable(f"The database has no table {shown!r}. Create it, or correct `resource`.")
+        return NotATable(
+            f"{shown!r} is {OTHER_KINDS.get(kind, 'not a table')}. The hub reads and writes only tables, since only "
+            "their changes are in the log. Name a table in `resource`, with one flow for each table that you need."
+        )
 
 
 class Transaction:

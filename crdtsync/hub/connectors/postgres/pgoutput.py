@@ -10,14 +10,16 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from crdtsync.hub import compiled
-from crdtsync.hub.connector import Event
+from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_MAX, Source, version_at
+from crdtsync.hub.connectors.postgres.position import Commit
+from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_BITS, NUMBER_MAX, Source, version_at
 
 EPOCH = 946_684_800  # PostgreSQL counts microseconds from 2000
 BEGIN, COMMIT, DELETE, INSERT, MESSAGE, RELATION, TRUNCATE, UPDATE = b"BCDIMRTU"
@@ -88,8 +90,10 @@ class _Transaction:
     mark: _Mark | None = None
 
 
-def reference_read_tuple(message: bytes, at: int, columns: values.Columns) -> tuple[dict[str, Any], int]:
-    """The row at an offset, and where it ends.  An unchanged TOAST value is left out."""
+def reference_read_tuple(
+    message: bytes, at: int, columns: values.Columns, codec: str = ""
+) -> tuple[dict[str, Any], int]:
+    """The row at an offset, and where it ends.  An unchanged TOAST value is left out.  See `Decoder.codec`."""
     data: dict[str, Any] = {}
     at += 2
     for name, parser in columns:
@@ -100,11 +104,15 @@ def reference_read_tuple(message: bytes, at: int, columns: values.Columns) -> tu
             start = at + 4
             at = start + int.from_bytes(message[at:start])
             _require(message, at)
-            data[name] = values.parse(parser, message[start:at].decode())
+            data[name] = values.parse(parser, _text(message[start:at], codec))
         elif kind == NULL:
             data[name] = None
     _require(message, at)
     return data, at
+
+
+def _text(raw: bytes, codec: str) -> str:
+    return raw.decode(codec, "surrogateescape") if codec else raw.decode()
 
 
 def _require(message: bytes, size: int) -> None:
@@ -116,11 +124,6 @@ read_tuple = compiled.native.read_tuple if compiled.AVAILABLE else reference_rea
 simple_change = compiled.native.simple_change if compiled.AVAILABLE else None
 
 
-def _string(message: bytes, at: int) -> tuple[str, int]:
-    end = message.index(0, at)
-    return message[at:end].decode(), end + 1
-
-
 class Decoder:
     """Turns messages into `events`."""
 
@@ -130,13 +133,40 @@ class Decoder:
         self.moved: list[tuple[Source, Event]] = []  # rows under a new key that lack an unchanged TOAST value
         self.lsn = 0  # every transaction that committed before it has been decoded in full
         self.in_transaction = False
-        self.lacked_column = False  # a table had no column of a mapped name, so edits of it were missed
+        self.gaps: list[Gap] = []
+        self.is_current: Callable[[Source], bool] = lambda _: True  # whether its resource still names its table
+        self.codec = ""  # set while the server sends text as it is stored; see `Database.texts`
         self._slot, self._offset, self._parser = slot, lsn_offset, parser
         self._layouts: dict[int, _Layout] = {}
+        self._relations: dict[int, bytes] = {}  # the last message about each table's layout
         self._transaction = _Transaction()
 
+    @property
+    def commit_time(self) -> float:
+        """Of the last transaction that it has begun to decode, or 0."""
+        return self._transaction.time
+
+    @property
+    def last_commit(self) -> Commit | None:
+        transaction = self._transaction
+        if not transaction.id:
+            return None
+        lsn = (int(transaction.version_max) >> NUMBER_BITS) - self._offset
+        return Commit(lsn, int(transaction.id), round((transaction.time - EPOCH) * 1e6))
+
+    def restart(self, codec: str) -> None:
+        """Expect a new connection, which repeats an unfinished transaction in full."""
+        self.codec, self.in_transaction = codec, False
+        self._relations.clear()
+
+    def use(self, sources: Sequence[Source]) -> None:
+        """Decode for these from now on.  The server does not repeat the layouts that it has sent."""
+        self.sources = sources
+        for message in self._relations.values():
+            self._relation(message)
+
     def feed(self, message: bytes) -> None:
-        if simple_change is not None:
+        if simple_change is not None and not self.codec:
             event = simple_change(message, self._layouts, self._transaction, Event)
             if event is not None:
                 self.events.append(event)
@@ -152,7 +182,8 @@ class Decoder:
         elif kind in OPERATIONS:
             self._change(kind, message)
         elif kind == RELATION:
-            self._relation(message)
+            self._relations[_uint32(message, 1)[0]] = message
+            self._check_layout(self._relation(message))
         elif kind == MESSAGE:
             self._mark(message)
         elif kind == TRUNCATE:
@@ -164,10 +195,11 @@ class Decoder:
         if layout is None or (layout.source.outbox and kind != INSERT):
             return
         source, transaction, previous = layout.source, self._transaction, None
-        data, end = read_tuple(message, 6, layout.columns)
+        read = partial(reference_read_tuple, codec=self.codec) if self.codec else read_tuple
+        data, end = read(message, 6, layout.columns)
         if message[5] != NEW:
             old = {name: data[name] for name in layout.identity if name in data} if message[5] == KEY_ONLY else data
-            data = old if kind == DELETE else {**old, **read_tuple(message, end + 1, layout.columns)[0]}
+            data = old if kind == DELETE else {**old, **read(message, end + 1, layout.columns)[0]}
             if any(name in old and old[name] != data[name] for name in source.keys):
                 previous = {name: old[name] for name in source.keys if name in old}
         event = Event(source.resource, data, kind == DELETE, "", transaction.time)
@@ -186,45 +218,57 @@ class Decoder:
             event.own = transaction.mark.covers(layout, data)
         self.events.append(event if source.plain else source.complete(event))
 
+    def _string(self, message: bytes, at: int) -> tuple[str, int]:
+        end = message.index(0, at)
+        return _text(message[at:end], self.codec), end + 1
+
     def _mark(self, message: bytes) -> None:
-        prefix, at = _string(message, 10)
+        prefix, at = self._string(message, 10)
         if prefix == f"{MARK}:{self._slot}":
             try:
-                self._transaction.mark = _Mark(*_parse_mark(message[at + 4 :]))
+                self._transaction.mark = _Mark(*_parse_mark(_text(message[at + 4 :], self.codec)))
             except ValueError:  # any role can emit a message
                 return
 
-    def _relation(self, message: bytes) -> None:
+    def _relation(self, message: bytes) -> _Layout | None:
         (oid,) = _uint32(message, 1)
-        schema, at = _string(message, 5)
-        name, at = _string(message, at)
+        schema, at = self._string(message, 5)
+        name, at = self._string(message, at)
         self._layouts.pop(oid, None)
-        found = (s for s in self.sources if s.table.oid == oid or (s.table.schema, s.table.name) == (schema, name))
-        if (source := next(found, None)) is None:
-            return
+        if (source := self._source_of(oid, schema, name)) is None:
+            return None
         layout = self._layouts[oid] = _Layout(source, [], [])
         at += 3
         while at < len(message):
             is_key = message[at] & 1
-            name, at = _string(message, at + 1)
+            name, at = self._string(message, at + 1)
             layout.columns.append((name, self._parser(_uint32(message, at)[0])))
             layout.identity += [name] * is_key
             at += 8
-        self.lacked_column |= not source.replicated <= {name for name, _ in layout.columns}
+        return layout
+
+    def _source_of(self, oid: int, schema: str, name: str) -> Source | None:
+        for source in self.sources:
+            if (source.table.schema, source.table.name) == (schema, name):
+                return source
+        renamed = next((source for source in self.sources if source.table.oid == oid), None)
+        if renamed is None or self.is_current(renamed):
+            return renamed
+        # What happens to a table that was just swapped out, such as being cleared, says nothing about the records.
+        self.gaps.append(Gap(f"The table {renamed.resource} was renamed.", resource=renamed.resource))
+        return None
+
+    def _check_layout(self, layout: _Layout | None) -> None:
+        """Edits of a mapped column are missed while it has another name."""
+        if layout and (absent := layout.source.replicated - {name for name, _ in layout.columns}):
+            resource = layout.source.resource
+            self.gaps.append(Gap(f"The table {resource} had no column {min(absent)} for a while.", resource=resource))
 
     def _truncate(self, message: bytes) -> None:
-        transaction = self._transaction
         for (oid,) in struct.iter_unpack(">I", message[6:]):
             if (layout := self._layouts.get(oid)) and not layout.source.outbox:
                 resource = layout.source.resource
-                error = (
-                    f"The table {resource} was truncated. TRUNCATE does not say which rows it removed, so their "
-                    "records remain. Run `crdtsync hub reconcile --fix`."
-                )
-                name = f"{resource}:truncate:{transaction.version}"
-                event = Event(resource, {}, id=name, time=transaction.time, type="truncate", error=error)
-                event.transaction = transaction.id
-                self.events.append(event)
+                self.gaps.append(Gap(f"The table {resource} was truncated.", "emptied", resource))
 
 
 def reference_read_page(
@@ -270,6 +314,6 @@ def read_page(
     limits: Limits,
 ) -> bool:
     """`reference_read_page`, compiled if the hub's extension is built."""
-    if compiled.AVAILABLE:
+    if compiled.AVAILABLE and not decoder.codec:
         return compiled.native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, Event)
     return reference_read_page(read, waits, decoder, confirmed, stored, limits)

@@ -3,24 +3,40 @@
 from __future__ import annotations
 
 import re
+import time
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
+from typing import NamedTuple, TypeVar
 
 from psycopg2 import errors
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres.database import Database, Relation
+from crdtsync.hub.connectors.postgres.database import Database, Relation, explain
 from crdtsync.hub.connectors.postgres.rows import Source
 from crdtsync.hub.spec import Flow
 
+T = TypeVar("T")
+
+SLOT_ATTEMPTS = 20  # the server takes a moment to release the slot of a closed connection
 MEMBERSHIP = """
     SELECT coalesce(r.oid, %s::oid) FROM pg_publication p
     LEFT JOIN pg_publication_rel r ON prpubid = p.oid AND prrelid = %s::oid
     WHERE pubname = %s AND (r.oid IS NOT NULL OR EXISTS (
         SELECT FROM pg_publication_tables t WHERE t.pubname = p.pubname AND (schemaname, tablename) = (%s, %s)))
 """
+
+
+class Slot(NamedTuple):
+    confirmed: int
+    lost: bool  # the server has removed log that it needs
+
+
+class Published(NamedTuple):
+    sources: list[Source]  # of the flows that can be read
+    memberships: dict[str, int | None]  # by their resource
+    blocked: dict[str, str]  # the other flows by name, with what to do
 
 
 def _name(*parts: str) -> str:
@@ -97,18 +113,42 @@ class Publication:
                 )
         return ""
 
-    def publish(self) -> tuple[list[Source], dict[str, int | None]]:
-        """Publish the tables of the inbound flows.  Returns them, and the `membership` of each resource."""
-        resources = dict.fromkeys(flow.resource for flow in self.flows)
-        sources = [Source(resource, self.db.table(resource), self.flows) for resource in resources]
-        if len({source.table.oid for source in sources}) < len(sources):
+    def has_truncate(self) -> bool:
+        return bool(self.db.one("SELECT pubtruncate FROM pg_publication WHERE pubname = %s", self.name))
+
+    def publish(self) -> Published:
+        """Publish the tables of the inbound flows.  What is wrong with one flow blocks only that."""
+        tables: dict[str, Relation] = {}
+        blocked: dict[str, str] = {}
+        for flow in self.flows:
+            try:
+                tables[flow.resource] = self._readable_table(flow)
+            except Unavailable as error:
+                blocked[flow.name] = str(error)
+            except errors.InsufficientPrivilege as error:
+                blocked[flow.name] = explain(error)
+        if len({table.oid for table in tables.values()}) < len(tables):
             raise Unavailable("Two flows name one table in different ways. Give them the same `resource`.")
-        for source in sources:
-            for obstacle in obstacles(self.db, source.table, source.keys):
-                raise Unavailable(obstacle)
-            for flow in (flow for flow in self.flows if flow.resource == source.resource):
-                sql.require_columns(flow, source.table.columns)
-        if omission := self.omissions([source.table for source in sources]):
+        if tables:
+            self._prepare(list(tables.values()))
+        memberships = {}
+        for resource, table in tables.items():
+            try:
+                memberships[resource] = self.membership(table) or self._add(table)
+            except (errors.InsufficientPrivilege, errors.UndefinedTable) as error:
+                blocked |= {flow.name: explain(error) for flow in self.flows if flow.resource == resource}
+        readable = [flow for flow in self.flows if flow.name not in blocked]
+        return Published([Source(name, tables[name], readable) for name in memberships], memberships, blocked)
+
+    def _readable_table(self, flow: Flow) -> Relation:
+        table = self.db.table(flow.resource)
+        for obstacle in obstacles(self.db, table, sql.key_columns(flow)):
+            raise Unavailable(obstacle)
+        sql.require_columns(flow, table.columns)
+        return table
+
+    def _prepare(self, tables: Sequence[Relation]) -> None:
+        if omission := self.omissions(tables):
             raise Unavailable(omission)
         if not self.exists():
             if self.slot_state():  # it cannot decode what was logged while there was no publication
@@ -116,13 +156,13 @@ class Publication:
                     raise Unavailable(self.slot_too_old)
                 self.db.query(self.drop_slot_sql)
             self.db.query(self.create_sql)
-        for source in sources:
-            if self.membership(source.table) is None:
-                self.db.query(self.add_sql(source.table))
-        return sources, {source.resource: self.membership(source.table) for source in sources}
 
-    def slot_state(self) -> tuple[int, bool] | None:
-        """The slot's confirmed LSN and whether it has lost its log, or None if there is no slot."""
+    def _add(self, table: Relation) -> int | None:
+        self.db.query(self.add_sql(table))
+        return self.membership(table)
+
+    def slot_state(self) -> Slot | None:
+        """None if there is no slot."""
         query = """
             SELECT confirmed_flush_lsn - '0/0', wal_status = 'lost',
                 database = current_database() AND plugin = 'pgoutput'
@@ -131,14 +171,32 @@ class Publication:
         for confirmed, lost, ours in self.db.query(query, self.slot):
             if not ours:
                 raise Unavailable(f"The slot {self.slot} has another database or plugin. Set `slot` to a free name.")
-            return int(confirmed or 0), bool(lost)
+            return Slot(int(confirmed or 0), bool(lost))
         return None
+
+    def drop_slot_in(self, database: int) -> None:
+        """Drop the slot that the hub has left in a database, by its OID, whose name another has taken."""
+        query = (
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE (slot_name, datoid) = (%s, %s)"
+        )
+        self.with_slot(lambda: self.db.query(query, self.slot, database))
+
+    def with_slot(self, action: Callable[[], T]) -> T:
+        """Do something that needs the slot to itself."""
+        for _ in range(SLOT_ATTEMPTS):
+            try:
+                return action()
+            except errors.ObjectInUse:
+                time.sleep(0.05)
+        raise Unavailable(
+            f"Another process reads the slot {self.slot}. Stop it, or set `slot` to a name of this hub's own."
+        )
 
     def open_slot(self) -> int:
         """The first LSN that the slot can deliver.  Creates the slot if it is missing or lost."""
         if state := self.slot_state():
-            if not state[1]:
-                return state[0]
+            if not state.lost:
+                return state.confirmed
             self.db.query(self.drop_slot_sql)
         try:
             return int(

@@ -1,8 +1,7 @@
 """Follows a replication slot.
 
 A position holds an LSN before which every transaction has been yielded in full.  Only positions that the hub has
-stored are confirmed.  A slot that is ahead of the stored position has therefore skipped changes, which calls for a
-rescan.
+stored are confirmed.
 """
 
 from __future__ import annotations
@@ -16,89 +15,132 @@ import psycopg2
 from psycopg2 import errors
 from psycopg2.extras import LogicalReplicationConnection
 
-from crdtsync.hub.connector import IDLE_SECONDS, Page, Unavailable
-from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Gap, Page, Unavailable
+from crdtsync.hub.connectors.postgres.completion import complete
+from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
+from crdtsync.hub.connectors.postgres.lineage import Lineage, Resumption
 from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
+from crdtsync.hub.connectors.postgres.position import Commit, Position
+from crdtsync.hub.connectors.postgres.progress import Progress
 from crdtsync.hub.connectors.postgres.publication import Publication
-from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.postgres.watch import Watch
+from crdtsync.hub.connectors.sql import quote
 
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20
 CONFIRM_SECONDS = 1.0
-CATALOG_SECONDS = 5.0  # how often to look for tables that a migration replaced
-SLOT_ATTEMPTS = 20  # the server takes a moment to release the slot of a closed connection
+LOOK_SECONDS = 1.0  # how often to look at the end of the log and at the catalog
 OFFSET_MARGIN = 1 << 36  # scans and writes may have used later versions than the stream
 
 
 class Replication:
-    def __init__(self, db: Database, publication: Publication) -> None:
-        self.db, self.publication, self.offset = db, publication, db.settings.lsn_offset
-        self.decoder = Decoder(publication.slot, self.offset, db.parser)
+    """Making one publishes the tables, opens the slot and finds what was missed since the position."""
+
+    def __init__(self, db: Database, publication: Publication, stored: Any) -> None:
+        self.db, self.publication, offset = db, publication, db.settings.lsn_offset
+        self.position = Position.load(stored, offset) if stored else Position(offset, {}, offset)
+        self.watch, self.progress = Watch(db, publication, self.position), Progress(db)
         self.cursor: Any = None
-        self.tables: dict[str, int | None] = {}
         self.confirmed = 0
+        self._without_loss: Gap | None = None  # a restore after which the slot has every later change
+        gaps = self._resume(is_first=not stored)
+        self.decoder = Decoder(publication.slot, self.position.offset, db.parser)
+        self.decoder.lsn, self.decoder.gaps = self.position.server_lsn, gaps
+        self.decoder.is_current = lambda source: db.oid_of(source.resource) == source.table.oid
+        self._use_sources()
 
     def close(self) -> None:
         if self.cursor is not None:
             self.cursor.connection.close()
 
-    def follow(self, position: Any) -> Iterator[Page]:
-        decoder, stored = self.decoder, position["lsn"] - self.offset if position else None
-        if stored is not None and stored > self.db.lsn():
-            raise Unavailable(
-                "The server's log ends before the hub's position, as after a restore or a move to a new server. "
-                f"Set lsn_offset = {position['lsn'] + OFFSET_MARGIN} for this system. The hub then reads it again."
-            )
-        self.tables = position["tables"] if position else {}
-        replaced = self._publish()
-        first = self.publication.open_slot()
-        decoder.lsn = max(first, stored or 0)
+    def _resume(self, *, is_first: bool) -> list[Gap]:
+        """Move the position to where this server's slot goes on."""
+        position, lineage = self.position, Lineage(self.db, self.publication)
+        before, server, resources = position.server, lineage.server, set(position.tables)
+        if before and before.system == server.system and before.database != server.database:
+            self.publication.drop_slot_in(before.database)
+        self.progress.look()
+        gaps = self.watch.look()
+        resumption = Resumption(0) if is_first else lineage.resume(position)
+        lsn = max(self.publication.open_slot(), resumption.lsn)
+        if resumption.parted:
+            position.offset = max(position.offset, position.lsn + OFFSET_MARGIN - lsn)
+        if resumption.gap or position.last is None:
+            position.last = Commit(lsn - 1, 0, position.last.microseconds if position.last else 0)
+        if resumption.gap or not position.tables.keys() <= resources:
+            position.scanned = self.db.lsn()
+        position.lsn, position.server = lsn + position.offset, server
+        if resumption.gap and resumption.gap.kind == "restored":
+            position.restores += 1
+            self._without_loss = resumption.gap if lsn == resumption.lsn and not gaps else None
+            self.watch.note_restore()
+            return [resumption.gap]
+        return [resumption.gap, *gaps] if resumption.gap else gaps
+
+    def _use_sources(self) -> None:
+        for source in self.watch.sources:
+            source.restores = self.position.restores
+        self.decoder.use(self.watch.sources)
+
+    def follow(self) -> Iterator[Page]:
+        decoder = self.decoder
         self._start()
-        yield self._page(rescan=replaced or (stored is not None and stored < first))
-        stored, confirm_at, catalog_at = decoder.lsn, 0.0, time.monotonic() + CATALOG_SECONDS
+        yield from self._pages()
+        stored, confirm_at, look_at = decoder.lsn, 0.0, time.monotonic() + LOOK_SECONDS
         acknowledges = True  # the last page did, so all pages are on disk
         while True:
             try:
                 sync_can_wait = self._read(stored if acknowledges else None)
-            except psycopg2.Error:
+            except psycopg2.Error as error:
                 # A server that shuts down asks for a last confirmation, and psycopg2 gives it without waiting for us.
                 self._note_keepalive()
                 if decoder.lsn > stored:
-                    yield self._page(rescan=decoder.lacked_column)
-                raise
-            now, replaced = time.monotonic(), False
-            if now >= catalog_at or decoder.lacked_column:  # `_publish` raises while the column is missing
-                replaced, catalog_at = self._publish() or decoder.lacked_column, now + CATALOG_SECONDS
-                decoder.lacked_column = False
+                    yield from self._pages()
+                self._read_text_as_stored(error)
+                sync_can_wait = False
+            now, changed = time.monotonic(), False
+            if now >= look_at or decoder.gaps:
+                changed, look_at = self._look(), now + LOOK_SECONDS
             acknowledges = now >= confirm_at or not (sync_can_wait and decoder.events)
-            if decoder.events or replaced or (decoder.lsn > stored and now >= confirm_at):
+            if decoder.events or decoder.gaps or changed or (decoder.lsn > stored and now >= confirm_at):
                 stored = decoder.lsn
-                yield self._page(rescan=replaced, acknowledges=acknowledges)
+                yield from self._pages(acknowledges=acknowledges)
             else:
-                yield Page()
+                yield Page(backlog=self.progress.backlog(decoder.lsn, decoder.commit_time))
             if now >= confirm_at:
                 self.cursor.send_feedback(write_lsn=stored, flush_lsn=stored, force=True)
                 self.confirmed, confirm_at = stored, now + CONFIRM_SECONDS
 
-    def _publish(self) -> bool:
-        """Whether a table was out of the publication for a while."""
-        before = self.tables
-        self.decoder.sources, self.tables = self.publication.publish()
-        return any(before.get(resource, member) != member for resource, member in self.tables.items())
+    def _look(self) -> bool:
+        """Collect the gaps that the catalog shows.  Returns whether the hub has anything else to store."""
+        watch, position = self.watch, self.position
+        before = (watch.blocked, position.shapes, position.tables)
+        self.progress.look()
+        self.decoder.gaps += watch.look(thoroughly=bool(self.decoder.gaps))
+        if watch.sources is not self.decoder.sources:
+            self._use_sources()
+        return before != (watch.blocked, position.shapes, position.tables)
 
     def _start(self) -> None:
         self.cursor = self.db.connect(LogicalReplicationConnection).cursor()
+        if self.decoder.codec:
+            self.cursor.execute(AS_STORED.format(local="false"))
         options = {"proto_version": "1", "publication_names": quote(self.publication.name), "messages": "true"}
-        slot = self.publication.slot
-        for _ in range(SLOT_ATTEMPTS):
-            try:  # the long status interval leaves all feedback to `follow`
-                self.cursor.start_replication(slot, start_lsn=self.decoder.lsn, options=options, status_interval=86_400)
-                return
-            except errors.ObjectInUse:
-                time.sleep(0.05)
-        raise Unavailable(f"Another process reads the slot {slot}. Stop it, or set `slot` to a name of this hub's own.")
+        slot, lsn = self.publication.slot, self.decoder.lsn
+        self.publication.with_slot(  # the long status interval leaves all feedback to `follow`
+            lambda: self.cursor.start_replication(slot, start_lsn=lsn, options=options, status_interval=86_400)
+        )
+
+    def _read_text_as_stored(self, error: psycopg2.Error) -> None:
+        """Start again without the server's conversion if that has failed on a byte.  Raises any other error."""
+        is_about_text = isinstance(error, errors.CharacterNotInRepertoire | errors.UntranslatableCharacter)
+        if not is_about_text or self.decoder.codec or not self.db.unchecked_codec:
+            raise error
+        self.close()
+        self.decoder.restart(self.db.unchecked_codec)
+        self.confirmed = 0
+        self._start()
 
     def _read(self, stored: int | None) -> bool:
         """Decode until a page is full, or nothing more is waiting after a commit, or IDLE_SECONDS have passed.
@@ -128,19 +170,22 @@ class Replication:
         remaining = deadline - time.monotonic()
         return remaining > 0 and bool(poll.poll(remaining * 1000))
 
-    def _present(self, resource: str, data: dict[str, Any]) -> dict[str, Any]:
-        """The row as it is now, or nothing if it is gone."""
-        table = self.db.table(resource)
-        key = {name: values.json_input(data.get(name), table.columns[name].parser) for name in table.identity}
-        types = ", ".join(f"{quote(name)} {table.columns[name].type}" for name in key)
-        wanted = f"json_to_record({self.db.literal(values.dumps(key).decode())}) wanted ({types})"
-        rows = self.db.query(f"SELECT {quoted(table.columns)} FROM {table.rows} NATURAL JOIN {wanted}", as_text=True)
-        return values.parse_row(table.parsers, rows[0]) if rows else {}
-
-    def _page(self, *, rescan: bool, acknowledges: bool = True) -> Page:
-        decoder = self.decoder
-        for source, event in decoder.moved:  # the record under the new key has no earlier value to keep
-            event.data = self._present(source.resource, event.data) | event.data
-        events, decoder.events, decoder.moved = decoder.events, [], []
-        position = {"lsn": decoder.lsn + self.offset, "tables": self.tables}
-        return Page(events, position, rescan=rescan, acknowledges=acknowledges)
+    def _pages(self, *, acknowledges: bool = True) -> Iterator[Page]:
+        """What has been decoded.  That is one page, unless large values had to be added."""
+        decoder, position = self.decoder, self.position
+        events, moved, gaps = decoder.events, decoder.moved, list({repr(gap): gap for gap in decoder.gaps}.values())
+        decoder.events, decoder.moved, decoder.gaps = [], [], []
+        for piece in complete(self.db, decoder.sources, events, moved):
+            yield Page(piece, backlog=Backlog(max(self.progress.end - position.server_lsn, 1), "bytes"))
+        position.lsn, position.last = decoder.lsn + position.offset, decoder.last_commit or position.last
+        if gaps:
+            position.scanned = max(position.scanned, self.progress.end)
+        yield Page(
+            events,
+            position.dump(),
+            rescan=any(gap.kind != "emptied" and gap is not self._without_loss for gap in gaps),
+            gaps=gaps,
+            backlog=self.progress.backlog(decoder.lsn, decoder.commit_time),
+            blocked=self.watch.blocked,
+            acknowledges=acknowledges,
+        )

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from functools import cached_property
 from typing import Any
 
 from crdtsync.hub import compiled
@@ -29,6 +30,12 @@ def version_at(lsn: int, offset: int) -> int:
     return (lsn + offset) << NUMBER_BITS
 
 
+def _needs_whole_rows(flow: Flow) -> bool:
+    """Whether an UPDATE may be the first that the hub takes of a record, or a value may depend on several columns."""
+    computes = any(len(sql.columns_in([path])) > 1 for path in flow.map.values())
+    return bool(flow.where or flow.transform or flow.movements or not flow.backfill or computes)
+
+
 class Source:
     """How the flows of one resource read its table."""
 
@@ -45,6 +52,27 @@ class Source:
         self.always_unique = any(index.immediate for index in unique)
         self.unique_at_commit = bool(unique) and not self.always_unique and not self.outbox
         self.plain = not (self.outbox or self.alias or self.unique_at_commit)
+        self.restores = 0  # of the server.  After one, an outbox may hand out the same ids again
+        self._readers = readers
+
+    @cached_property
+    def used(self) -> set[str]:
+        """The columns that the flows read."""
+        return {name for flow in self._readers for name in sql.used_columns(flow, self.table.columns)}
+
+    @cached_property
+    def needed(self) -> set[str]:
+        """The columns that must be read from the table if a change lacks them."""
+        columns = self.table.columns
+        whole = [flow for flow in self._readers if _needs_whole_rows(flow)]
+        generated = {name for name in self.used if columns[name].generated}
+        return generated.union(*(sql.used_columns(flow, columns) for flow in whole))
+
+    @cached_property
+    def locator(self) -> list[str]:
+        """The columns by which the row of a change can be found."""
+        choices = [*(index.columns for index in self.table.row_keys), self.keys]
+        return next((names for names in choices if not any(self.table.columns[n].generated for n in names)), [])
 
     def complete(self, event: Event) -> Event:
         """Add what the row says about the event."""
@@ -58,6 +86,8 @@ class Source:
             name = data.get(outbox.id_column)
             event.id = "" if name is None else f"{self.resource}:{name}"
             event.correlation = str(data.get(outbox.correlation_column) or event.id)
+            if event.id and self.restores:
+                event.id += f"@{self.restores}"
             event.type = str(data.get(outbox.type_column) or "")
             event.deleted = event.type in outbox.delete_types
         return event

@@ -1,96 +1,141 @@
-"""Scans a table page by page while the stream runs, without a long transaction.
-
-A scanned row must never have a higher version than a change that it does not show.  The log's present position is not
-safe for that: a commit is logged, and may be streamed, before it becomes visible.  But a transaction holds its table
-locks until it is visible.  So an LSN is safe once the transactions that were then writing to the table have ended.
-"""
+"""Reads a table page by page while the stream runs, without a long transaction: in full, or a range of its keys."""
 
 from __future__ import annotations
 
-import time
+import zlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from crdtsync.hub.connector import IDLE_SECONDS, Event, Page, Unavailable
+from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres.database import Database, Relation
+from crdtsync.hub.connectors.postgres import paging
+from crdtsync.hub.connectors.postgres.database import Database, tree_sql
+from crdtsync.hub.connectors.postgres.horizon import Horizon
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
-from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.postgres.visibility import hidden_rows
+from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 1000
-WITH_PARTITIONS = "(SELECT %s::oid UNION SELECT relid FROM pg_partition_tree(%s::oid))"
-WRITERS = f"""
-    SELECT virtualtransaction, pid FROM pg_locks
-    WHERE relation IN {WITH_PARTITIONS} AND granted AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
-        AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+ESTIMATE = f"""
+    SELECT sum(reltuples)::int8 FROM ({tree_sql("%s::oid")}) tree JOIN pg_class USING (oid)
+    WHERE relkind = 'r' AND reltuples > 0
 """
-ESTIMATE = (
-    f"SELECT sum(reltuples)::int8 FROM pg_class WHERE oid IN {WITH_PARTITIONS} AND relkind = 'r' AND reltuples > 0"
-)
+
+Key = dict[str, str | bytes]  # of a row: the columns that order the rows, as `Database.storable` gives their text
 
 
-class _Horizon:
-    """The latest LSN before which every commit to a table is visible."""
+class Snapshot:
+    """Reads the table of a flow with the columns that it has now.
 
-    def __init__(self, db: Database, table: Relation) -> None:
-        self.db, self.table, self.safe = db, table, 0
-        self.candidate, self.writers = 0, dict[str, int]()
+    `offset` is that of the versions, or None for a table that is only written to.  Its rows have no version, because
+    some services refuse all functions about the log unless it is set up for replication.
+    """
 
-    def advance(self) -> int:
-        lsn = self.db.lsn()
-        writers = dict(self.db.query(WRITERS, self.table.oid, self.table.oid))
-        self.writers = {name: pid for name, pid in self.writers.items() if name in writers}
-        if not self.writers:
-            self.safe = self.candidate if writers else lsn
-            self.candidate, self.writers = lsn, writers
-        return self.safe
+    def __init__(self, db: Database, flow: Flow, flows: Sequence[Flow], offset: int | None) -> None:
+        self._db, self._flow, self._flows, self._offset = db, flow, flows, offset
+        self.table = table = db.table(flow.resource)
+        options = flow.options
+        history = options.mode == "history"
+        self._source, self._names = Source(flow.resource, table, flows), list(table.columns)
+        self._horizon = Horizon(db, table)
+        self._rows = f"{table.rows} t WHERE {f't.{quote(options.current_column)}' if history else 'true'}"
+        self._order = sql.key_columns(flow) if history else next((index.columns for index in table.row_keys), [])
+        self._resumable = bool(self._order)
+        if first := options.order_column:
+            self._resumable &= first in table.columns and table.columns[first].not_null
+            self._order = list(dict.fromkeys([first, *self._order]))
+        self._order_sql = ", ".join(f"t.{quote(name)}" for name in self._order)
+        self._values = [f"t.{quote(name)}" for name in self._names]
+        self._size = paging.size_sql(table, self._names)
+        self._columns = paging.aliases(len(self._names))
+        self._hash = f"hashtextextended(ROW({self._columns})::text, 0)"
 
-    def wait(self) -> Iterator[Page]:
-        deadline, pause = time.monotonic() + self.db.settings.timeout, 0.005
-        while not self.advance():
-            if time.monotonic() > deadline:
-                processes = ", ".join(map(str, self.writers.values()))
-                raise Unavailable(
-                    f"The scan of {self.table.name} waits for an open transaction that wrote to it, "
-                    f"in the server process {processes}. Commit it or roll it back."
-                )
-            time.sleep(pause := min(pause * 2, IDLE_SECONDS))
-            yield Page()
+    def scan(self, position: Any) -> Iterator[Page]:
+        db, total = self._db, self._db.one(ESTIMATE, self.table.oid)
+        self._require_all_rows()
+        yield from (Page() for _ in self._await_horizon())
+        if not self._resumable:  # an interrupted scan starts again
+            for rows in paging.read_by_cursor(db, self._values, self._size, self._rows, self._order_sql, PAGE_ROWS):
+                yield Page(self._events(rows), total=total)
+            return
+        last, is_full = position if position and list(position) == self._order else None, True
+        while is_full:
+            if not self._source.outbox:
+                self._advance_horizon()
+            rows, is_full = paging.read_page(db, self._columns, self._page(last, None, PAGE_ROWS), PAGE_ROWS)
+            if not is_full:
+                self._require_all_rows()
+            last = self._key(rows[-1]) if rows else last
+            yield Page(self._events(rows), last, total)
 
-
-def scan(db: Database, flow: Flow, flows: Sequence[Flow], position: Any) -> Iterator[Page]:
-    table, options = db.table(flow.resource), flow.options
-    source, horizon, names = Source(flow.resource, table, flows), _Horizon(db, table), list(table.columns)
-    total = db.one(ESTIMATE, table.oid, table.oid)
-    history = options.mode == "history"
-    select = f"SELECT {quoted(names)} FROM {table.rows} WHERE {quote(options.current_column) if history else 'true'}"
-    order = sql.key_columns(flow) if history else next((index.columns for index in table.row_keys), [])
-    resumable = bool(order)
-    if options.order_column:
-        resumable &= options.order_column in names and table.columns[options.order_column].not_null
-        order = list(dict.fromkeys([options.order_column, *order]))
-    order_by = f"ORDER BY {quoted(order)}" if order else ""
-
-    def events(rows: list[Any], lsn: int) -> list[Event]:
-        found = source.read(rows, version_at(lsn, db.settings.lsn_offset))
-        for event in found if source.outbox else ():
-            event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
+    def read_range(self, after: Any, until: Any, known: str) -> Range:
+        """`Connector.read_range`."""
+        if not self._resumable or self._source.outbox:
+            raise NotImplementedError
+        first, last = self._key_in(after), self._key_in(until)
+        if not self._horizon.safe:
+            for _ in self._await_horizon():
+                pass
+        if known and self._checksum_between(first, last) == known:
+            found = Range(until, known, None)
+        else:
+            found = self._read_between(first, last)
+        self._require_all_rows()
         return found
 
-    yield from horizon.wait()
-    if not resumable:  # the server keeps a copy of the rows, and an interrupted scan starts again
-        db.query(f"CLOSE ALL; DECLARE scan CURSOR WITH HOLD FOR {select} {order_by}")
-        while rows := db.query(f"FETCH {PAGE_ROWS} FROM scan", as_text=True):
-            yield Page(events(rows, horizon.safe), total=total)
-        db.query("CLOSE scan")
-        return
-    last = position if position and list(position) == order else None
-    while True:
-        lsn = horizon.safe if source.outbox else horizon.advance()
-        after = f"AND ({quoted(order)}) > ({', '.join(map(db.literal, last.values()))})" if last else ""
-        rows = db.query(f"{select} {after} {order_by} LIMIT {PAGE_ROWS}", as_text=True)
-        last = {name: rows[-1][names.index(name)] for name in order} if rows else last
-        yield Page(events(rows, lsn), last, total)
-        if len(rows) < PAGE_ROWS:
-            return
+    def _checksum_between(self, first: Key | None, last: Key | None) -> str:
+        """A known checksum is that of at most a page, so a larger range need not be read to its end."""
+        total = f"coalesce(sum({self._hash}) FILTER (WHERE {paging.fits_sql()}), 0)"
+        ((count, hashes),) = self._db.query(f"SELECT count(*), {total} FROM {self._page(first, last, PAGE_ROWS + 1)}")
+        return self._checksum(count, int(hashes))
+
+    def _read_between(self, first: Key | None, last: Key | None) -> Range:
+        self._advance_horizon()
+        page = self._page(first, last, PAGE_ROWS)
+        rows, is_full = paging.read_page(self._db, f"{self._columns}, {self._hash}", page, PAGE_ROWS)
+        end = self._key(rows[-1]) if is_full else last
+        checksum = self._checksum(len(rows), sum(int(row[-1]) for row in rows))
+        return Range(end and [self._layout(self._order), end], checksum, self._events([row[:-1] for row in rows]))
+
+    def _layout(self, names: Sequence[str]) -> int:
+        return zlib.crc32(ascii([(name, self.table.columns[name].type) for name in names]).encode())
+
+    def _checksum(self, count: int, hashes: int) -> str:
+        return f"{self._layout(self._names):x}-{count}-{hashes % 2**64:x}"
+
+    def _key_in(self, position: Any) -> Key | None:
+        layout, key = position or (self._layout(self._order), None)
+        if layout != self._layout(self._order):
+            raise NotImplementedError  # the table has got another key.  The hub forgets its ranges, and scans once
+        return dict(key) if key else None
+
+    def _key(self, row: Sequence[str]) -> Key:
+        return {name: self._db.storable(row[self._names.index(name)]) for name in self._order}
+
+    def _page(self, after: Key | None, until: Key | None, limit: int) -> str:
+        rows = self._rows
+        for operator, key in ((">", after), ("<=", until)):
+            if key:
+                values = ", ".join(self._db.text_literal(key[name]) for name in self._order)
+                rows += f" AND ({self._order_sql}) {operator} ({values})"
+        return paging.page_sql(self._values, self._size, rows, self._order_sql, limit)
+
+    def _await_horizon(self) -> Iterator[None]:
+        if self._offset is not None:
+            yield from self._horizon.wait()
+
+    def _advance_horizon(self) -> None:
+        if self._offset is not None:
+            self._horizon.advance()
+
+    def _require_all_rows(self) -> None:
+        for reason in hidden_rows(self._db, self.table, self._flow, self._flows):
+            raise Unavailable(reason)
+
+    def _events(self, rows: list[Any]) -> list[Event]:
+        version = 0 if self._offset is None else version_at(self._horizon.safe, self._offset)
+        found = self._source.read(rows, version)
+        for event in found if self._source.outbox else ():
+            event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
+        return found

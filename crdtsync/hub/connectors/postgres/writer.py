@@ -45,8 +45,8 @@ def _by_index(numbered: list[Any]) -> Stored:
 
 
 class Writer:
-    def __init__(self, db: Database, flow: Flow, flows: Sequence[Flow], slot: str) -> None:
-        self.db, self.flow, self.slot = db, flow, slot
+    def __init__(self, db: Database, flow: Flow, flows: Sequence[Flow], slot: str, offset: int) -> None:
+        self.db, self.flow, self.slot, self.offset = db, flow, slot, offset
         self.table, self.keys = db.table(flow.resource), sql.key_columns(flow)
         self.source = Source(flow.resource, self.table, flows)
         self.same_key = " AND ".join(f"t.{quote(name)} = v.c{index}" for index, name in enumerate(self.keys))
@@ -187,7 +187,7 @@ class Writer:
             select = f"SELECT v.n, {self.all_columns} FROM {joined} FOR SHARE OF t"
             stored |= _by_index(transaction.query(select, as_text=True))
         ((lsn,),) = transaction.query("SELECT pg_current_wal_insert_lsn() - '0/0'")
-        events = self.source.read(stored.values(), version_at(int(lsn), self.db.settings.lsn_offset), own=True)
+        events = self.source.read(stored.values(), version_at(int(lsn), self.offset), own=True)
         if compiled.AVAILABLE:
             return compiled.native.ok_results(stored, events, Result)
         return {index: Result("ok", "", event) for index, event in zip(stored, events, strict=True)}

@@ -1,0 +1,51 @@
+"""The version of rows that are read while the stream runs.
+
+A scanned row must never have a higher version than a change that it does not show.  The log's present position is not
+safe for that: a commit is logged, and may be streamed, before it becomes visible.  But a transaction holds its table
+locks until it is visible.  So an LSN is safe once the transactions that were then writing to the table have ended.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+
+from crdtsync.hub.connector import IDLE_SECONDS, Unavailable
+from crdtsync.hub.connectors.postgres.database import Database, Relation, tree_sql
+
+WRITERS = f"""
+    SELECT virtualtransaction, pid FROM pg_locks
+    WHERE relation IN (SELECT oid FROM ({tree_sql("%s::oid")}) tree)
+        AND granted AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
+        AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+"""
+
+
+class Horizon:
+    """The latest LSN before which every commit to a table is visible."""
+
+    def __init__(self, db: Database, table: Relation) -> None:
+        self.db, self.table, self.safe = db, table, 0
+        self.candidate, self.writers = 0, dict[str, int]()
+
+    def advance(self) -> int:
+        lsn = self.db.lsn()
+        writers = dict(self.db.query(WRITERS, self.table.oid))
+        self.writers = {name: pid for name, pid in self.writers.items() if name in writers}
+        if not self.writers:
+            self.safe = self.candidate if writers else lsn
+            self.candidate, self.writers = lsn, writers
+        return self.safe
+
+    def wait(self) -> Iterator[None]:
+        """Yields now and then until there is a safe LSN."""
+        deadline, pause = time.monotonic() + self.db.settings.timeout, 0.005
+        while not self.advance():
+            if time.monotonic() > deadline:
+                processes = ", ".join(map(str, self.writers.values()))
+                raise Unavailable(
+                    f"The scan of {self.table.name} waits for an open transaction that wrote to it, "
+                    f"in the server process {processes}. Commit it or roll it back."
+                )
+            time.sleep(pause := min(pause * 2, IDLE_SECONDS))
+            yield

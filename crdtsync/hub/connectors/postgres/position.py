@@ -1,0 +1,66 @@
+"""The stream's position, as the hub stores it."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+from msgspec import Struct
+
+GapKind = Literal["lost", "emptied", "restored"]
+
+
+class Server(Struct, array_like=True, frozen=True):
+    """Whose log an LSN refers to."""
+
+    system: str  # the identifier that initdb chose
+    timeline: int
+    branched: int  # the LSN at which the timeline began, since two promotions can choose the same number
+    database: int  # its OID
+    started: str  # when the server did
+
+
+class Commit(Struct, array_like=True, frozen=True):
+    """The last transaction that the stream has brought.  Without an `xid` it only says that none came after `lsn`."""
+
+    lsn: int  # of its commit record
+    xid: int
+    microseconds: int  # since 2000, by the server's clock
+
+
+class Position(Struct):
+    """Release 0.2.0 stored only the first two fields."""
+
+    lsn: int  # with the offset.  Every transaction that committed before it has been yielded in full
+    tables: dict[str, int | None]  # by resource, its `Publication.membership`
+    offset: int = 0  # added to LSNs, so that versions keep rising after a restore
+    server: Server | None = None
+    last: Commit | None = None
+    scanned: int = 0  # where the log ended when tables last had to be read in full
+    restores: int = 0  # how many the hub has seen
+    shapes: bytes = b""  # see `shapes`.  Packed once, because every page stores its position
+    blocked: dict[str, GapKind] = {}  # by flow, the gap to report once it can be read again
+
+    @staticmethod
+    def load(stored: Any, lsn_offset: int) -> Position:
+        """`lsn_offset` is the setting.  It can raise the offset, and never lowers it."""
+        position = msgspec.convert({"offset": lsn_offset, **stored}, Position)
+        raised = max(lsn_offset - position.offset, 0)
+        position.lsn += raised
+        position.offset += raised
+        return position
+
+    def dump(self) -> dict[str, Any]:
+        stored: dict[str, Any] = msgspec.structs.asdict(self)
+        for name in ("server", "last"):
+            stored[name] = stored[name] and list(msgspec.structs.astuple(stored[name]))
+        return stored
+
+    @property
+    def server_lsn(self) -> int:
+        return self.lsn - self.offset
+
+    @property
+    def read_until(self) -> int:
+        """A server with the log before this LSN has all that the hub has read.  Idle streams go far beyond it."""
+        return max(self.last.lsn + 1, self.scanned) if self.last else self.server_lsn

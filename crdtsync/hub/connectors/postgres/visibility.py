@@ -1,0 +1,46 @@
+"""Finds out whether a table has rows that the hub cannot see, which would pass for deleted ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from crdtsync.hub.connectors.postgres.database import Database, Relation, table_name
+from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.spec import Flow
+
+# Policies hide nothing if one of them allows every row and none restricts that.
+HIDDEN = """
+    SELECT row_security_active(c.oid) AND NOT (
+            SELECT coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false)
+            FROM pg_policy, LATERAL (SELECT pg_get_expr(polqual, polrelid) = 'true') test (is_true)
+            WHERE polrelid = c.oid AND polcmd IN ('r', '*') AND polqual IS NOT NULL
+                AND EXISTS (SELECT FROM unnest(polroles) role WHERE role = 0 OR pg_has_role(role, 'USAGE'))),
+        ARRAY(SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = c.oid AND relkind = 'r' ORDER BY 1),
+        current_user
+    FROM pg_class c WHERE oid = $1::oid
+"""
+
+
+def hidden_rows(db: Database, table: Relation, flow: Flow, flows: Sequence[Flow]) -> Iterator[str]:
+    """Each reason why a scan would miss rows, with what to do about it."""
+    for by_policies, children, user in db.prepared("crdtsync_hidden", HIDDEN, str(table.oid)):
+        if by_policies:
+            yield (
+                f"Row-level security can hide rows of {table.name} from the role, so the hub does not read the table "
+                "in full. Give the role BYPASSRLS, or exempt it from restrictive policies and run: "
+                f"CREATE POLICY {quote(f'{user}_reads_all')} ON {table.sql} FOR SELECT TO {quote(user)} USING (true);"
+            )
+        if left_out := _without_flow(db, children, flow, flows):
+            yield (
+                f"Other tables inherit from {table.name}, such as {left_out[0]}, and the flow does not cover their "
+                "rows. Make them partitions, or read each of them with a flow of its own."
+            )
+
+
+def _without_flow(db: Database, children: list[str], flow: Flow, flows: Sequence[Flow]) -> list[str]:
+    """A child that an inbound flow of its own reads is not left out."""
+    if not (children and flow.inbound):
+        return children
+    names = [table_name(other.resource) for other in flows if other.inbound]
+    covered = db.one("SELECT array_agg(to_regclass(name)::text) FROM unnest(%s::text[]) name", names)
+    return [child for child in children if child not in covered]

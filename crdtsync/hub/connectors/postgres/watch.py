@@ -1,0 +1,78 @@
+"""Keeps the tables of the inbound flows published, and notices when their rows change behind the stream's back."""
+
+from __future__ import annotations
+
+import time
+
+from crdtsync.hub.connector import Gap, Unavailable
+from crdtsync.hub.connectors.postgres import shapes
+from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.postgres.position import Position
+from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.rows import Source
+
+PUBLISH_SECONDS = 5.0  # how often to try the flows that are blocked, and to test the others in full
+
+
+class Watch:
+    """It keeps what it knows in a position, so it also notices what happened while the hub was stopped."""
+
+    def __init__(self, db: Database, publication: Publication, position: Position) -> None:
+        self._db, self._publication, self._position = db, publication, position
+        self.sources: list[Source] = []
+        self.blocked: dict[str, str] = {}  # as in `Page.blocked`
+        self._catalog: dict[int, shapes.Entry] = {}
+        self._publish_at = 0.0
+
+    def look(self, *, thoroughly: bool = False) -> list[Gap]:
+        """The gaps since the last look.  Raises Unavailable if no flow can be read, so that the log waits for them."""
+        is_due = thoroughly or time.monotonic() >= self._publish_at
+        if not is_due and self._read_catalog() == self._catalog:
+            return []
+        sources, memberships, blocked = self._publication.publish()
+        if not sources:
+            raise Unavailable(next(iter(blocked.values())))
+        self.sources, self.blocked = sources, blocked
+        self._catalog, self._publish_at = self._read_catalog(), time.monotonic() + PUBLISH_SECONDS
+        if any(self._is_outdated(source) for source in sources):  # a migration came between the two queries
+            return self.look(thoroughly=True)
+        return [*self._note_blocked(), *self._note_tables(memberships)]
+
+    def note_restore(self) -> None:
+        """The tables that cannot be read yet, as while a dump is being loaded, have been restored too."""
+        self._position.blocked = dict.fromkeys(self._position.blocked, "restored")
+
+    def _read_catalog(self) -> dict[int, shapes.Entry]:
+        return shapes.read_catalog(self._db, [source.table for source in self.sources])
+
+    def _is_outdated(self, source: Source) -> bool:
+        entry, table = self._catalog.get(source.table.oid), source.table
+        if entry is None or (entry.schema, entry.name) != (table.schema, table.name):
+            return True
+        return [each.name for each in entry.attributes if each.type] != list(table.columns)
+
+    def _note_blocked(self) -> list[Gap]:
+        before = self._position.blocked
+        self._position.blocked = {name: before.get(name, "lost") for name in self.blocked}
+        return [
+            Gap(f"The flow {flow.name} could not be read for a while.", before[flow.name], flow.resource)
+            for flow in self._publication.flows
+            if flow.name in before and flow.name not in self.blocked
+        ]
+
+    def _note_tables(self, memberships: dict[str, int | None]) -> list[Gap]:
+        position, gaps = self._position, []
+        earlier, streams_truncate = shapes.unpack(position.shapes), self._publication.has_truncate()
+        entries = {source.resource: self._catalog[source.table.oid] for source in self.sources}
+        for source in self.sources:
+            resource = source.resource
+            if position.tables.get(resource, memberships[resource]) != memberships[resource]:
+                reason = f"The table {resource} was replaced, or was out of the publication for a while."
+                gaps.append(Gap(reason, resource=resource))
+            elif resource in earlier and not source.outbox:  # only the inserts of an outbox count
+                shape, entry = earlier[resource], entries[resource]
+                gap = shapes.migration(self._db, source, shape, entry, streams_truncate=streams_truncate)
+                gaps += [gap] if gap else []
+        position.tables = memberships
+        position.shapes = shapes.pack({resource: shapes.shape_of(entry) for resource, entry in entries.items()})
+        return gaps
