@@ -213,6 +213,8 @@ class Connector:
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.
     stream_position: Callable[[], Any] = staticmethod(lambda: None)
+    # Returns whether release 0.2 may still take over, as during a cluster's upgrade.  It has to read the positions.
+    may_roll_back: Callable[[], bool] = staticmethod(lambda: False)
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         """Must not connect; do that on first use.  Relative paths in the settings start at `folder`."""

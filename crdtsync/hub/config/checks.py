@@ -15,7 +15,7 @@ from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.mapping.validation import load_schema, threshold
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
-from crdtsync.hub.state import POSITIONS, State
+from crdtsync.hub.state import FORMAT, FORMAT_KEY, POSITIONS, State
 from crdtsync.hub.tracing.settings import destination
 
 Keys = tuple[str | int, ...]
@@ -35,6 +35,7 @@ def connector_with_state(config: HubConfig, system: str, store: State) -> Connec
     """Like `new_connector`, for reading and writing records."""
     connector = new_connector(config, system)
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
+    connector.may_roll_back = lambda: store.rows.get(FORMAT_KEY, FORMAT) < 2
     return connector
 
 

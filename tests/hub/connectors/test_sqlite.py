@@ -2,76 +2,17 @@
 
 import shutil
 import sqlite3
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from datetime import date
 from decimal import Decimal
 
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import config
-from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Unavailable, Write
-from crdtsync.hub.connectors import sqlite
+from crdtsync.hub.connectors.sqlite import database, follower
 from tests.hub.connectors.sql_contract import Items, SqlContract
-
-PRODUCTS = "CREATE TABLE products (sku TEXT PRIMARY KEY, name TEXT, price REAL CHECK (price >= 0), extra)"
-
-
-class Database:
-    def __init__(self, folder):
-        self.path, self.connectors = folder / "erp.db", []
-
-    def run(self, script):
-        with closing(sqlite3.connect(self.path)) as db:
-            db.executescript(script)
-
-    def rows(self, query, *parameters):
-        with closing(sqlite3.connect(self.path)) as db, db:
-            return db.execute(query, parameters).fetchall()
-
-    def connector(self, flow="", resource="products", key='"sku"'):
-        text = f"""
-            [entities.product]
-            [systems.erp]
-            type = "sqlite"
-            path = "erp.db"
-            [[flows]]
-            system = "erp"
-            entity = "product"
-            direction = "both"
-            resource = '{resource}'
-            key = {key}
-            {flow}
-        """
-        self.connectors.append(config_checks.new_connector(config.parse(text, self.path.with_name("hub.toml")), "erp"))
-        return self.connectors[-1]
-
-    def stream(self, position=None, **flow):
-        stream = self.connector(**flow).stream(position)
-        assert next(stream).position is not None
-        return stream
-
-    def write(self, *writes, **flow):
-        connector = self.connector(**flow)
-        return connector.write(connector.flows[0], writes)
-
-    def scan(self, position=None, **flow):
-        connector = self.connector(**flow)
-        return connector.scan(connector.flows[0], position)
-
-
-@pytest.fixture
-def db(tmp_path):
-    database = Database(tmp_path)
-    database.run(f"PRAGMA journal_mode = WAL; {PRODUCTS}")
-    yield database
-    for connector in database.connectors:
-        connector.close()
-
-
-def put(sku, changed=None, **data):
-    return Write(sku, {"sku": sku}, data, data if changed is None else changed)
+from tests.hub.connectors.sqlite_support import put, read_on, sqlite_file  # noqa: F401
 
 
 def test_changes_arrive_in_order_with_their_old_key(db):
@@ -82,7 +23,7 @@ def test_changes_arrive_in_order_with_their_old_key(db):
     assert [(e.data["sku"], e.deleted, e.previous, e.version) for e in page.events] == [
         ("A", False, None, 1), ("A", False, None, 2), ("B", False, {"sku": "A"}, 3), ("B", True, None, 4),
     ]  # fmt: skip
-    assert page.position == 4 and page.events[0].time > 1.7e9
+    assert page.position[0] == 4 and page.events[0].time > 1.7e9
 
 
 def test_values_keep_their_storage_class(db):
@@ -102,14 +43,15 @@ def test_a_change_made_by_another_trigger_is_not_undone(db):
 
 
 def test_changes_are_pruned_only_after_they_were_consumed(db, monkeypatch):
-    monkeypatch.setattr(sqlite, "PRUNE_SECONDS", 0)
-    stream = db.stream()
+    monkeypatch.setattr(follower, "PRUNE_SECONDS", 0)
+    stream = db.connector().stream(None)
+    start = next(stream).position
     db.run("INSERT INTO products (sku) VALUES ('A')")
-    assert next(stream).position == 1
-    assert next(db.stream(0)).events[0].data["sku"] == "A"
+    assert next(stream).position[0] == 1
+    assert next(db.stream(start)).events[0].data["sku"] == "A"
     assert not next(stream).events
     assert db.rows("SELECT * FROM crdtsync_erp_changes") == []
-    assert next(db.stream(0)).rescan
+    assert next(db.stream(start)).rescan
 
 
 @pytest.mark.parametrize(
@@ -135,15 +77,15 @@ def test_versions_keep_growing_after_the_file_is_restored(db, tmp_path):
     position = next(stream).position
     db.connectors[0].close()
     shutil.copy(tmp_path / "backup", db.path)
-    stream = db.stream(position)
+    stream = db.connector().stream(position)
+    assert [gap.kind for gap in next(stream).gaps] == ["restored"]
     db.run("INSERT INTO products (sku) VALUES ('A')")
-    page = next(stream)
-    assert page.rescan and page.events[0].version > position
+    assert next(stream).events[0].version > position[0]
 
 
 @pytest.mark.parametrize("suffix", ["", "WITHOUT ROWID"])
 def test_a_scan_resumes_and_its_versions_fit_the_stream(db, monkeypatch, suffix):
-    monkeypatch.setattr(sqlite, "PAGE_ROWS", 2)
+    monkeypatch.setattr(database, "PAGE_ROWS", 2)
     flow = {"resource": 'odd "name', "key": '["a", "b"]'}
     db.run(f"""CREATE TABLE "odd ""name" (a, b, "c'", PRIMARY KEY (a, b)) {suffix};
                INSERT INTO "odd ""name" VALUES (1, 1, 0), (1, 2, 0), (2, 1, 0)""")
@@ -237,7 +179,7 @@ def test_nothing_is_written_to_a_file_that_was_moved(db, tmp_path):
     connector = db.connector()
     assert connector.write(connector.flows[0], [put("A")])[0].status == "ok"
     db.path.rename(tmp_path / "gone.db")
-    with pytest.raises(Unavailable, match="removed or replaced"):
+    with pytest.raises(Unavailable, match="does not exist"):
         connector.write(connector.flows[0], [put("B")])
 
 
@@ -249,3 +191,121 @@ def test_reading_waits_for_a_mapped_column_that_was_renamed(db):
         next(stream)
     db.run("ALTER TABLE products RENAME label TO name")
     assert next(db.stream(0, flow=flow)).events[0].data["name"] == "Hat"
+
+
+@pytest.mark.parametrize(
+    ("column", "held", "other"),
+    [
+        ("TEXT COLLATE NOCASE", "K-1A", "K-1a"),
+        ("TEXT COLLATE RTRIM", "A", "A "),
+        ("INTEGER", "7", "007"),
+        ("REAL", "1.5", "1.50"),
+    ],
+)
+def test_a_write_leaves_the_row_of_a_similar_key_alone(db, column, held, other):
+    db.run(f"CREATE TABLE t (sku {column} PRIMARY KEY, name)")
+    first, second = db.write(put(held, name="held"), put(other, name="other"), resource="t")
+    assert (first.status, second.status) == ("ok", "rejected") and "another key" in second.reason
+    assert db.write(Write(other, {"sku": other}, {}, {}, deleted=True), resource="t")[0].status == "ok"
+    assert db.write(put(held, name="edited"), resource="t")[0].status == "ok"
+    assert db.rows("SELECT CAST(sku AS TEXT), name FROM t") == [(held, "edited")]
+
+
+def test_a_key_is_not_stored_as_another_one(db):
+    db.run("CREATE TABLE t (sku INTEGER PRIMARY KEY, name)")
+    results = db.write(put("6", name="a"), put("007", name="b"), put("7", name="c"), resource="t")
+    assert [result.status for result in results] == ["ok", "rejected", "ok"]
+    assert db.rows("SELECT * FROM t") == [(6, "a"), (7, "c")]
+
+
+def test_of_rows_with_similar_keys_only_the_right_one_is_written(db):
+    db.run("CREATE TABLE t (sku COLLATE NOCASE, name); INSERT INTO t VALUES ('a', 1), ('A', 1), ('b', 1), ('B', 1)")
+    db.write(put("A", name=2), Write("b", {"sku": "b"}, {}, {}, deleted=True), resource="t")
+    assert db.rows("SELECT * FROM t") == [("a", 1), ("A", 2), ("B", 1)]
+
+
+def ranges(connector):
+    """All ranges of the connector's flow, each with its start."""
+    found, after = [], None
+    while not found or after is not None:
+        found.append((after, connector.read_range(connector.flows[0], after, None, "")))
+        after = found[-1][1].end
+    return found
+
+
+@pytest.mark.parametrize("key", ["PRIMARY KEY (a, b)", "UNIQUE (b COLLATE NOCASE, a)"])
+def test_ranges_cover_the_table_and_only_a_changed_one_is_read_again(db, monkeypatch, key):
+    monkeypatch.setattr(database, "PAGE_ROWS", 2)
+    db.run(f"""CREATE TABLE t (a, b, n, {key});
+               INSERT INTO t VALUES (1, 'b', 1), (1, 'C', 2), ('x', 'a', 3), (NULL, 'keyless', 6),
+               (CAST(x'e9' AS TEXT), CAST(x'e9' AS TEXT), 4), (CAST(x'ea' AS TEXT), CAST(x'ea' AS TEXT), 5)""")
+    connector = db.connector(resource="t", key='["a", "b"]')
+    known = ranges(connector)
+    assert sorted(event.data["n"] for _, each in known for event in each.events) == [1, 2, 3, 4, 5]
+    db.run("UPDATE t SET n = '5' WHERE n = 5; VACUUM")
+    again = [connector.read_range(connector.flows[0], after, each.end, each.checksum) for after, each in known]
+    assert [each.events and each.events[0].data["n"] for each in again] == [None, None, "5"]
+
+
+def test_a_table_without_a_unique_key_has_no_ranges(db):
+    with pytest.raises(NotImplementedError):
+        ranges(db.connector(key='"name"'))
+
+
+def test_pages_are_bounded_in_bytes(db, monkeypatch):
+    monkeypatch.setattr(database, "PAGE_BYTES", 1500)
+    stream = db.stream()
+    db.run(
+        "INSERT INTO products (sku, extra) VALUES ('A', zeroblob(1000)), ('B', zeroblob(1000)), ('C', zeroblob(1000))"
+    )
+    pages = [next(stream), next(stream)]
+    assert [(len(page.events), page.backlog.size) for page in pages] == [(2, 1), (1, 0)]
+    assert pages[0].backlog.seconds is not None
+    assert (
+        [len(page.events) for page in db.scan()] == [len(each.events) for _, each in ranges(db.connector())] == [2, 1]
+    )
+
+
+@pytest.mark.parametrize(
+    ("schema", "statement"),
+    [
+        ("(sku TEXT PRIMARY KEY, code UNIQUE)", "REPLACE INTO t VALUES ('N', 1)"),
+        ("(sku TEXT PRIMARY KEY, code UNIQUE) WITHOUT ROWID", "UPDATE OR REPLACE t SET code = 1 WHERE sku = 'B'"),
+        ("(sku TEXT UNIQUE, code INTEGER PRIMARY KEY)", "REPLACE INTO t VALUES ('N', '1')"),
+        ("(sku TEXT COLLATE NOCASE PRIMARY KEY, code)", "REPLACE INTO t VALUES ('a', 9)"),
+        ("(sku TEXT PRIMARY KEY, code UNIQUE ON CONFLICT REPLACE)", "INSERT INTO t VALUES ('N', 1)"),
+    ],
+)
+def test_a_row_that_replace_removes_is_reported_as_deleted(db, schema, statement):
+    db.run(f"CREATE TABLE t {schema}; INSERT INTO t VALUES ('A', 1), ('B', 2), ('C', 3)")
+    stream = db.stream(resource="t")
+    db.run(statement)
+    deletion, change = next(stream).events
+    assert (deletion.deleted, deletion.data, change.deleted) == (True, {"sku": "A"}, False)
+
+
+def test_a_conflict_that_removes_no_key_is_no_deletion(db):
+    db.run("CREATE TABLE t (sku TEXT PRIMARY KEY, code UNIQUE); INSERT INTO t VALUES ('A', 1), ('B', 2)")
+    stream = db.stream(resource="t")
+    db.run("""REPLACE INTO t VALUES ('A', 1); INSERT OR IGNORE INTO t VALUES ('N', 1);
+              UPDATE t SET sku = 'Z' WHERE code = 1;
+              INSERT INTO t VALUES ('N', 2) ON CONFLICT (code) DO UPDATE SET sku = 'Y'""")
+    events, gaps, _ = read_on(stream)
+    assert [(event.data["sku"], event.deleted) for event in events] == [("A", False), ("Z", False), ("Y", False)]
+    assert not gaps
+
+
+def test_a_change_survives_a_statement_that_fails_after_it(db, monkeypatch):
+    monkeypatch.setattr(follower, "PRUNE_SECONDS", 0)
+    stream = db.stream()
+    with pytest.raises(sqlite3.IntegrityError):
+        db.run("INSERT OR FAIL INTO products (sku) VALUES ('A'), ('A')")
+    assert len(next(stream).events) == 1 and not next(stream).events
+    db.run("INSERT INTO products (sku) VALUES ('B')")
+    assert next(stream).events[0].data["sku"] == "B"
+
+
+def test_check_says_that_a_view_is_a_view(db):
+    db.run("CREATE VIEW listed AS SELECT * FROM products")
+    (problem,) = db.connector(resource="listed").check()
+    assert "is a view" in problem.message and "Create" not in problem.message

@@ -1,0 +1,112 @@
+"""SQLite: triggers record changes in a table that the hub follows, and the hub writes by upsert.
+
+| module            | holds                                                               |
+|-------------------|---------------------------------------------------------------------|
+| `database.py`     | the file, and transactions on it                                    |
+| `layout.py`       | what the catalogue says about a table                               |
+| `change_table.py` | the recorded changes, and the positions that reveal a restore       |
+| `triggers.py`     | the SQL that records them                                           |
+| `installation.py` | renews the triggers after a migration, and notes what they missed   |
+| `follower.py`     | the stream                                                          |
+| `scanning.py`     | scans, and checksums of ranges                                      |
+| `writer.py`       | upserts                                                             |
+| `write_stamps.py` | the epoch of a file that is only written                            |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import Any
+
+from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sqlite import checks
+from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
+from crdtsync.hub.connectors.sqlite.database import Database, Transaction
+from crdtsync.hub.connectors.sqlite.follower import Follower
+from crdtsync.hub.connectors.sqlite.scanning import Scanner
+from crdtsync.hub.connectors.sqlite.settings import Settings
+from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
+from crdtsync.hub.connectors.sqlite.writer import Refused, Writer
+from crdtsync.hub.spec import Flow, System
+
+
+class SQLite(Connector):
+    Settings = Settings
+    marks_own_writes = True
+    scans_cheaply = True
+
+    def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
+        super().__init__(system, flows, folder)
+        self._database = Database(folder, self.settings.path, self.settings.timeout)
+        self._stamps = WriteStamps(self._database.path, system.name)
+        self._inbound = [flow for flow in flows if flow.inbound]
+
+    def validate(self) -> list[Problem]:
+        return [problem for flow in self.flows for problem in sql.flow_problems(flow)]
+
+    def check(self) -> list[Problem]:
+        with self._database.writing() as db:  # which fails if the file cannot be written
+            return list(checks.problems(db, self.flows))
+
+    def epoch(self, flow: Flow) -> str:
+        expected = self._stamps.committed()
+        with self._database.reading() as db:
+            return f"{self._database.path.stat().st_ino}:{self._stamps.epoch(db, expected)}"
+
+    def stream(self, position: Any) -> Iterator[Page]:
+        follower = Follower(self._database, self.system.name, self._inbound, self.settings.check_interval)
+        for page in follower.pages(position):
+            if page.position is not None and self.may_roll_back():
+                page.position = Position.of(page.position).seq
+            yield page
+
+    def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
+        total, more = None, True
+        while more:
+            with self._versioned(flow, self._database.reading) as changes:
+                scanner = Scanner(changes, flow)
+                total = scanner.count() if total is None else total
+                page, more = scanner.page_after(position)
+            position, page.total = page.position, total
+            yield page
+
+    def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
+        with self._versioned(flow, self._database.reading) as changes:
+            return Scanner(changes, flow).read_range(after, until, known)
+
+    def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        try:
+            with self._versioned(flow, self._database.writing) as changes:
+                writer = Writer(changes, flow)
+                results = writer.write(writes)
+                if not self._is_read(flow):
+                    self._stamps.stamp(changes.db)
+                writer.commit()
+                self._stamps.confirm()
+                return results
+        except Refused as error:
+            if len(writes) == 1:
+                return [Result("rejected", str(error))]
+            half = len(writes) // 2
+            return self.write(flow, writes[:half]) + self.write(flow, writes[half:])
+
+    def _is_read(self, flow: Flow) -> bool:
+        return any(other.resource == flow.resource for other in self._inbound)
+
+    @contextmanager
+    def _versioned(
+        self, flow: Flow, transaction: Callable[[], AbstractContextManager[Transaction]]
+    ) -> Iterator[ChangeTable]:
+        """A transaction whose versions follow those that the hub has.  After a restore, the stream sees to that."""
+        stored = self.stream_position() if self._is_read(flow) else None  # first, so that the snapshot is no older
+        with transaction() as db:
+            changes = ChangeTable(db, self.system.name)
+            if stored is not None and changes.relation_to(Position.of(stored)) == "restored":
+                raise Unavailable(
+                    f"{self.settings.path} was restored or replaced. The hub uses it again once it has read its "
+                    "changes, for which the hub must run and the system's inbound flows must not be paused."
+                )
+            yield changes

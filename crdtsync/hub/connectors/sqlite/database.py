@@ -1,0 +1,101 @@
+"""The database file, and transactions on it.
+
+Each transaction has a connection of its own.  An idle connection would keep the write-ahead log and cached pages of a
+file alive while an administrator restores it, and SQLite would then mix the two states.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.sqlite import values
+
+PAGE_ROWS = 1000
+PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
+
+Row = tuple[Any, ...]
+
+
+class Busy(Unavailable):
+    """Another connection held its lock for longer than the hub would wait."""
+
+
+class Transaction:
+    def __init__(self, connection: sqlite3.Connection, file_name: str) -> None:
+        self.connection, self.file_name = connection, file_name
+        self.execute = connection.execute
+
+    def rows(self, query: str, *parameters: Any) -> list[Row]:
+        return self.execute(query, parameters).fetchall()
+
+    def one(self, query: str, *parameters: Any) -> Any:
+        """The first value of the first row, or None."""
+        rows = self.rows(query, *parameters)
+        return rows[0][0] if rows else None
+
+    def page(self, query: str, parameters: Sequence[Any]) -> tuple[list[Row], bool]:
+        """The first rows of a query, bounded in number and bytes, and whether more follow."""
+        rows: list[Row] = []
+        size = 0
+        with closing(self.execute(query, parameters)) as cursor:
+            for row in cursor:
+                if len(rows) >= PAGE_ROWS or size >= PAGE_BYTES:
+                    return rows, True
+                rows.append(row)
+                size += sum([len(value) for value in row if type(value) in (str, bytes)])
+        return rows, False
+
+    def has(self, name: str) -> bool:
+        """Whether there is such a table or view."""
+        return bool(self.rows("SELECT 1 FROM pragma_table_info(?) LIMIT 1", name))
+
+
+class Database:
+    def __init__(self, folder: Path, file_name: str, timeout: float) -> None:
+        self.path, self.file_name, self._timeout = (folder / file_name).absolute(), file_name, timeout
+
+    @contextmanager
+    def reading(self) -> Iterator[Transaction]:
+        """One snapshot.  A connection that is read-only takes no exclusive lock when it closes."""
+        with self._connection("ro", self._timeout) as connection:
+            connection.execute("BEGIN")
+            yield Transaction(connection, self.file_name)
+
+    @contextmanager
+    def writing(self, *, wait: bool = True) -> Iterator[Transaction]:
+        """Commits unless there is an exception.  Raises Busy if another writer does not finish in time."""
+        with self._connection("rw", self._timeout if wait else 0) as connection:
+            connection.execute("PRAGMA foreign_keys = ON")
+            with connection:
+                connection.execute("BEGIN IMMEDIATE")
+                yield Transaction(connection, self.file_name)
+            # The last connection to close would do this while it locks readers out.
+            with suppress(sqlite3.OperationalError):
+                connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
+
+    @contextmanager
+    def _connection(self, mode: str, timeout: float) -> Iterator[sqlite3.Connection]:
+        if not self.path.is_file():
+            raise Unavailable(f"The database {self.path} does not exist. Create it, or correct `path`.")
+        address = f"{self.path.as_uri()}?mode={mode}"
+        try:
+            with closing(sqlite3.connect(address, timeout=timeout, isolation_level=None, uri=True)) as connection:
+                connection.text_factory = values.text
+                yield connection
+        except sqlite3.Error as error:
+            is_busy = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
+            raise (Busy if is_busy else Unavailable)(f"SQLite cannot use {self.file_name}: {error}.") from None
+
+    def file_state(self) -> list[tuple[int, int, int]]:
+        """Changes when the file or its write-ahead log is written or replaced.  It takes no lock."""
+        path, found = self.path.resolve(), []
+        for name in (path, path.with_name(path.name + "-wal")):
+            with suppress(OSError):
+                if (status := name.stat()).st_size:
+                    found.append((status.st_ino, status.st_size, status.st_mtime_ns))
+        return found

@@ -1,0 +1,146 @@
+"""Follows the change table.  Each page is read in one snapshot, together with the proof that nothing is missing."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page
+from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, ChangeTable, Position, event_of, gap_of
+from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row
+from crdtsync.hub.connectors.sqlite.installation import Installation
+from crdtsync.hub.spec import Flow
+
+PRUNE_SECONDS = 1.0
+READ_SECONDS_MAX = 5.0  # between two reads of a file that looks unchanged
+
+
+class Follower:
+    def __init__(self, database: Database, system: str, flows: Sequence[Flow], check_interval: float) -> None:
+        self._database, self._system, self._flows = database, system, flows
+        self._interval = min(max(check_interval, 0.001), IDLE_SECONDS)
+        self._position = self._pruned = Position(0)
+        self._pruned_at = 0.0
+        self._schema = 0  # the version of the catalogue for which the triggers are right
+        self._columns: dict[str, set[str]] = {}
+        self._with_unique_keys: set[str] = set()
+        self._last_gap = 0
+        self._is_behind = True
+        self._file_state: object = None
+        self._changed_at = self._read_at = 0.0
+
+    def pages(self, stored: Any) -> Iterator[Page]:
+        yield self._start(None if stored is None else Position.of(stored))
+        while True:
+            self._prune()
+            yield self._next_page()
+
+    def _start(self, position: Position | None) -> Page:
+        """Bring the triggers up to date, and find out where to read on."""
+        is_first = position is None
+        with self._database.writing() as db:
+            changes = ChangeTable(db, self._system)
+            installation = Installation(changes, self._flows)
+            relation = "continues" if position is None else changes.relation_to(position)
+            if position is not None and relation == "continues" and changes.ends_early(position):
+                relation = "lost"
+            changes.create(0)
+            if position is not None and relation != "continues":
+                position = changes.begin_again(position, new_epoch=relation == "restored")
+            elif position is None or not position.epoch:
+                position = changes.begin_at(position and position.seq)
+            if relation == "lost":  # kept in the file, so that it survives a crash before this page is stored
+                changes.add_gap(self._removed())
+            installation.renew(note_gaps=relation == "continues" and not is_first)
+            self._schema, self._last_gap = db.one("PRAGMA schema_version"), changes.last_gap()
+            backlog = self._backlog(changes, position)
+        self._position, self._is_behind = position, True
+        self._columns = {table: set(triggers.layout.columns) for table, triggers in installation.needed.items()}
+        self._with_unique_keys = installation.with_unique_keys
+        page = Page(position=list(position), backlog=backlog, blocked=installation.blocked)
+        if relation == "restored":
+            reason = f"{self._database.file_name} was restored from a backup, or replaced by another file."
+            page.gaps = [Gap(reason, "restored")]
+        return page
+
+    def _start_again(self) -> Page:
+        """After a migration or a restore.  The page has the changes that wait, and with them any gap."""
+        start = self._start(self._position)
+        page = self._read()
+        if page is None or page.position is None:
+            return start
+        page.gaps, page.blocked = [*start.gaps, *page.gaps], start.blocked
+        return page
+
+    def _removed(self) -> str:
+        return f"Changes were removed from crdtsync_{self._system}_changes before this hub had read them."
+
+    def _next_page(self) -> Page:
+        """The next changes, or an empty page after IDLE_SECONDS."""
+        deadline = time.monotonic() + IDLE_SECONDS
+        while True:
+            if self._may_have_changed():
+                page = self._read()
+                if page is None:
+                    return self._start_again()
+                if page.position is not None:
+                    return page
+            if time.monotonic() >= deadline:
+                return Page(backlog=Backlog(0))
+            time.sleep(self._interval)
+
+    def _may_have_changed(self) -> bool:
+        """A commit becomes visible some time after its last write, so reads go on at growing intervals."""
+        now, state = time.monotonic(), self._database.file_state()
+        if state != self._file_state:
+            self._file_state, self._changed_at = state, now
+        pause = min(self._read_at - self._changed_at, READ_SECONDS_MAX)
+        return self._is_behind or now - self._read_at >= pause
+
+    def _read(self) -> Page | None:
+        """None if the catalogue or the history has changed."""
+        self._read_at, start = time.monotonic(), self._position
+        with self._database.reading() as db:
+            changes = ChangeTable(db, self._system)
+            if db.one("PRAGMA schema_version") != self._schema or changes.relation_to(start) != "continues":
+                return None
+            rows, self._is_behind = changes.page_after(start.seq)
+            if not rows:
+                return Page() if changes.latest() == start.seq else None
+            self._position = start.after(rows[-1])
+            backlog = self._backlog(changes, self._position)
+        events = [self._event(row) for row in rows if row[1] in ROW_OPS]
+        gaps = [gap_of(row) for row in rows if row[1] == GAP and row[4] != NO_GAP]
+        if len(rows) < self._position.seq - start.seq:
+            gaps.append(Gap(self._removed()))
+        return Page(events, list(self._position), rescan=bool(gaps), gaps=gaps, backlog=backlog)
+
+    def _event(self, change: Row) -> Event:
+        event = event_of(change)
+        for name in event.data.keys() - self._columns.get(event.resource, ()):
+            if event.data[name] is None:  # a trigger records that for a column that has been dropped
+                del event.data[name]
+        event.replaces = event.previous is not None and event.resource in self._with_unique_keys
+        return event
+
+    def _backlog(self, changes: ChangeTable, position: Position) -> Backlog:
+        size = changes.latest() - position.seq
+        if not size:
+            return Backlog(0)
+        # A gap has the time at which it was noticed, but stands for earlier changes.
+        at = changes.time_after(position.seq) if position.seq >= self._last_gap else None
+        return Backlog(size, seconds=None if at is None else max(time.time() - at, 0))
+
+    def _prune(self) -> None:
+        """Delete the changes that the hub has stored, unless that means waiting for another writer."""
+        if self._pruned == self._position or time.monotonic() < self._pruned_at + PRUNE_SECONDS:
+            return
+        self._pruned_at = time.monotonic()
+        with suppress(Busy):
+            with self._database.writing(wait=False) as db:
+                changes = ChangeTable(db, self._system)
+                if changes.exists and changes.relation_to(self._position) == "continues":
+                    changes.prune(self._position)
+            self._pruned = self._position

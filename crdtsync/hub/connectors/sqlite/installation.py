@@ -1,0 +1,137 @@
+"""Keeps the triggers in step with the tables and the flows, and notes a gap for whatever they may have missed.
+
+After the triggers the hub creates a view that lists the tables with a digest of their definitions.  The catalogue keeps
+its objects in the order of their creation, so a trigger that comes after the view was dropped and created again, as by
+a migration tool or the reload of a table's dump.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from xxhash import xxh3_64_hexdigest
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql import literal, quote
+from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of, parsed_layout
+from crdtsync.hub.connectors.sqlite.layout import layout_of
+from crdtsync.hub.connectors.sqlite.triggers import Triggers, same_key
+from crdtsync.hub.spec import Flow
+
+NOT_FOLLOWED = ""  # in place of the digest of a table that has had triggers, or could not get them
+
+
+class Installed(NamedTuple):
+    place: int  # in the catalogue
+    table: str
+    statement: str
+
+
+class Installation:
+    """What the inbound flows need, and what the file has.  Raises Unavailable if no flow can be read."""
+
+    def __init__(self, changes: ChangeTable, flows: Sequence[Flow]) -> None:
+        self._changes, self._db, self._view = changes, changes.db, f"crdtsync_{changes.system}_tables"
+        self._resources = list(dict.fromkeys(flow.resource for flow in flows))
+        self.blocked: dict[str, str] = {}
+        self.with_unique_keys = set(self._resources)  # the tables in which every flow's key is unique
+        self.needed = self._needed(flows)
+        if self.blocked and not self.needed:
+            raise Unavailable(next(iter(self.blocked.values())))
+        query = "SELECT name, rowid, tbl_name, sql FROM sqlite_master WHERE type = 'trigger' AND name GLOB ?"
+        self._installed = {name: Installed(*rest) for name, *rest in self._db.rows(query, f"{changes.name}:*")}
+        self._view_place = self._db.one("SELECT rowid FROM sqlite_master WHERE name = ?", self._view)
+        # None in a file of release 0.2, which had no view.
+        self._digests: dict[str, str] | None = None
+        if self._view_place:
+            self._digests = json.loads(self._db.one(f"SELECT * FROM {quote(self._view)}"))
+
+    def _needed(self, flows: Sequence[Flow]) -> dict[str, Triggers]:
+        layouts, used = {}, {resource: set[str]() for resource in self._resources}
+        for flow in flows:
+            try:
+                layout = layout_of(self._db, flow.resource)
+                sql.require_columns(flow, layout.columns)
+            except Unavailable as error:
+                self.blocked[flow.name] = str(error)
+            else:
+                layouts[flow.resource] = layout
+                used[flow.resource].update(sql.key_columns(flow))
+                if layout.index_within(sql.key_columns(flow)) is None:
+                    self.with_unique_keys.discard(flow.resource)
+        return {
+            table: Triggers(self._changes.name, layout, [name for name in layout.columns if name in used[table]])
+            for table, layout in layouts.items()
+        }
+
+    def renew(self, *, note_gaps: bool) -> None:
+        """Create the change table and the triggers, unless they are as they should be."""
+        self._changes.create(max((triggers.width for triggers in self.needed.values()), default=0))
+        statements = {name: text for each in self.needed.values() for name, text in each.statements().items()}
+        digests = dict.fromkeys([*(self._digests or ()), *self._resources], NOT_FOLLOWED)
+        digests |= {table: _digest(triggers) for table, triggers in self.needed.items()}
+        reasons = {table: reason for table, triggers in self.needed.items() if (reason := self._missed(triggers))}
+        installed = {name: trigger.statement for name, trigger in self._installed.items()}
+        if not reasons and installed == statements and digests == self._digests:
+            return
+        for table in self._resources:
+            if table in reasons or table not in self.needed:
+                self._discard_doubtful(table)
+        for name in installed:
+            self._db.execute(f"DROP TRIGGER {quote(name)}")
+        self._db.execute(f"DROP VIEW IF EXISTS {quote(self._view)}")
+        for statement in statements.values():
+            self._db.execute(statement)
+        self._db.execute(f"CREATE VIEW {quote(self._view)} AS SELECT {literal(json.dumps(digests))} AS digests")
+        for table, reason in reasons.items() if note_gaps else ():
+            self._changes.add_gap(reason, table)
+
+    def _missed(self, triggers: Triggers) -> str:
+        """Why the table may have changed without a record of it, or an empty string."""
+        table = triggers.layout.name
+        if self._digests is not None and table not in self._digests:  # a new flow, which has its backfill
+            return ""
+        if self._digests is not None and self._digests[table] == NOT_FOLLOWED:
+            return f"The changes of the table {table} were not recorded for some time."
+        found = [self._installed[name] for name in map(triggers.name, ROW_OPS) if name in self._installed]
+        if self._has_moved(table):
+            return f"Another table has taken the place of the table {table}."
+        if len(found) < len(ROW_OPS) or any(self._view_place and each.place > self._view_place for each in found):
+            return f"The table {table} was built again, or the hub's triggers on it were dropped."
+        if self._digests is None:
+            is_same = triggers.description in found[0].statement
+        else:
+            is_same = self._digests[table] == _digest(triggers)
+        return "" if is_same else f"The columns or the key of the table {table} have changed."
+
+    def _has_moved(self, table: str) -> bool:
+        """Triggers stay with a table that is renamed."""
+        found = (self._installed.get(f"{self._changes.name}:{table}:{op}") for op in ROW_OPS)
+        return any(trigger and trigger.table.lower() != table.lower() for trigger in found)
+
+    def _discard_doubtful(self, table: str) -> None:
+        """Unread changes may be those of a table that no longer had this name, such as an old copy being emptied."""
+        has_moved, seq, more = self._has_moved(table), 0, True
+        while more:
+            rows, more = self._changes.page_after(seq)
+            for row in rows:
+                seq, op, _, own, layout, *_ = row
+                if own or op not in ROW_OPS or parsed_layout(layout)[0] != table:
+                    continue
+                if self._may_exist(table, event_of(row).data, has_moved) if op == "delete" else has_moved:
+                    self._changes.discard(seq)
+
+    def _may_exist(self, table: str, deleted: dict[str, object], has_moved: bool) -> bool:
+        """Whether the table may have a row that was recorded as deleted."""
+        if table not in self.needed:
+            return has_moved or not self._db.has(table)
+        keys = self.needed[table].keys
+        where = same_key(keys, (f"?{number + 1}" for number in range(len(keys))))
+        return bool(self._db.rows(f"SELECT 1 FROM {quote(table)} WHERE {where} LIMIT 1", *map(deleted.get, keys)))
+
+
+def _digest(triggers: Triggers) -> str:
+    return xxh3_64_hexdigest((triggers.description + triggers.layout.definition).encode())

@@ -1,0 +1,115 @@
+"""The SQL of the triggers that record the changes of a table.
+
+SQLite refuses to drop a column that a trigger could not do without.  So wherever these triggers name a column other
+than the key, a subquery offers NULL under the same name, to which the name resolves once the column is gone.
+
+INSERT OR REPLACE removes the rows in its way without firing delete triggers.  Where such a row can have another key, a
+trigger notes that key before the statement, and a deletion is recorded if the key is gone afterwards.  The notes are
+rows of the change table with negative numbers.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections.abc import Iterable
+
+from crdtsync.hub.connectors.sql import literal, quote, quoted
+from crdtsync.hub.connectors.sqlite.change_table import NOW
+from crdtsync.hub.connectors.sqlite.layout import Collations, Layout
+
+DROPPABLE_MAX = 900  # columns; SQLite limits the depth of a join's condition to 1,000
+NOTES_MAX = 1 << 16  # for each table
+
+
+class Triggers:
+    def __init__(self, change_table: str, layout: Layout, keys: list[str]) -> None:
+        self.layout, self.keys = layout, keys
+        self.width = len(layout.columns) + len(keys)  # the most values that one of them records
+        self.description = self._describe(layout.columns)
+        self._prefix, self._changes, self._table = (
+            f"{change_table}:{layout.name}:",
+            quote(change_table),
+            quote(layout.name),
+        )
+        self._other_indexes = [index for index in layout.unique if any(index.get(key) != "BINARY" for key in keys)]
+        self._first_note = -(zlib.crc32(layout.name.encode()) + 1) * NOTES_MAX
+        self._is_note = f"seq BETWEEN {self._first_note} AND {self._first_note + NOTES_MAX - 1}"
+
+    def name(self, suffix: str) -> str:
+        return self._prefix + suffix
+
+    def statements(self) -> dict[str, str]:
+        """CREATE TRIGGER, by the trigger's name."""
+        old_keys = [f"OLD.{quote(name)}" for name in self.keys]
+        replaced = self._record_replaced() if self._other_indexes else []
+        bodies = {
+            "insert": ("AFTER INSERT", [*replaced, self._record_row("insert", [])]),
+            "update": ("AFTER UPDATE", [*replaced, self._record_row("update", old_keys)]),
+            "delete": ("AFTER DELETE", [self._record("delete", self._describe(self.keys), old_keys, "")]),
+        }
+        if self._other_indexes:
+            bodies["before-insert"] = ("BEFORE INSERT", self._note_rivals(""))
+            bodies["before-update"] = ("BEFORE UPDATE", self._note_rivals(f" AND NOT ({self._is_row('OLD')})"))
+        return {
+            self.name(suffix): f"CREATE TRIGGER {quote(self.name(suffix))} {when} ON {self._table} "
+            f"BEGIN {'; '.join(body)}; END"
+            for suffix, (when, body) in bodies.items()
+        }
+
+    def _describe(self, columns: list[str]) -> str:
+        return literal(json.dumps([self.layout.name, columns, self.keys, self.layout.kinds]))
+
+    def _is_row(self, which: str) -> str:
+        return " AND ".join(f"t.{quote(name)} = {which}.{quote(name)}" for name in self.layout.address)
+
+    def _record(self, op: str, description: str, values: list[str], source: str) -> str:
+        return (
+            f"INSERT INTO {self._changes} (op, at, layout, {', '.join(_slots(values))}) "
+            f"SELECT '{op}', {NOW}, {description}, {', '.join(values)}{source}"
+        )
+
+    def _record_row(self, op: str, more: list[str]) -> str:
+        """The row is read again, because another trigger may have changed it since NEW was made."""
+        source = f" FROM {self._table} t"
+        if droppable := [name for name in self.layout.columns if name not in self.keys][:DROPPABLE_MAX]:
+            # Selecting from a table lets SQLite flatten the subquery, instead of building it for each row.
+            source += f" NATURAL LEFT JOIN (SELECT {_nulls(droppable)} FROM {self._changes} WHERE seq = 0)"
+        row = [quote(name) for name in self.layout.columns]
+        return self._record(op, self.description, [*row, *more], f"{source} WHERE {self._is_row('NEW')}")
+
+    def _note_rivals(self, but_not_itself: str) -> list[str]:
+        """An ignored statement leaves its notes behind, so they are cleared first."""
+        notes = [self._note(number, index, but_not_itself) for number, index in enumerate(self._other_indexes)]
+        return [f"DELETE FROM {self._changes} WHERE {self._is_note}", *notes]
+
+    def _note(self, number: int, index: Collations, but_not_itself: str) -> str:
+        equal = (f"{quote(name)} = NEW.{quote(name)} COLLATE {quote(collation)}" for name, collation in index.items())
+        rival = f"FROM {self._table} t WHERE {' AND '.join(equal)}{but_not_itself}"
+        keys = ", ".join(f"(SELECT t.{quote(name)} {rival})" for name in self.keys)
+        return (
+            f"INSERT INTO {self._changes} (seq, {quoted(_slots(self.keys))}) "
+            f"SELECT {self._first_note + number}, {keys} "
+            f"FROM (SELECT {_nulls(index)}) AS new WHERE EXISTS (SELECT 1 {rival})"
+        )
+
+    def _record_replaced(self) -> list[str]:
+        noted = [f"note.{slot}" for slot in _slots(self.keys)]
+        remains = f"SELECT 1 FROM {self._table} t WHERE {same_key(self.keys, noted)}"
+        source = f" FROM {self._changes} note WHERE note.{self._is_note} AND NOT EXISTS ({remains})"
+        deletions = self._record("delete", self._describe(self.keys), noted, source)
+        return [deletions, f"DELETE FROM {self._changes} WHERE {self._is_note}"]
+
+
+def same_key(columns: Iterable[str], values: Iterable[str]) -> str:
+    """A condition that ignores neither case nor padding, and can still use an index that does."""
+    pairs = zip(map(quote, columns), values, strict=True)
+    return " AND ".join(f"{column} = {value} AND {column} = {value} COLLATE BINARY" for column, value in pairs)
+
+
+def _slots(values: list[str]) -> list[str]:
+    return [f"v{index}" for index in range(len(values))]
+
+
+def _nulls(columns: Iterable[str]) -> str:
+    return ", ".join(f"NULL AS {quote(name)}" for name in columns)

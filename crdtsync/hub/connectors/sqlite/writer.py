@@ -1,0 +1,125 @@
+"""Writes the records of a batch one by one, within one transaction.
+
+A key column can take different keys for equal, by its collation or its affinity.  A row belongs to the key that the hub
+would read from it, and a write for any other key leaves it alone.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from typing import Any
+
+from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sqlite import values
+from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of
+from crdtsync.hub.connectors.sqlite.layout import layout_of
+from crdtsync.hub.connectors.sqlite.triggers import same_key
+from crdtsync.hub.spec import Flow
+
+Record = dict[str, Any]
+Key = dict[str, Any]  # the text of each key column
+
+
+class Refused(Exception):
+    """A row of a batch has failed the complete transaction."""
+
+
+class Writer:
+    def __init__(self, changes: ChangeTable, flow: Flow) -> None:
+        self._changes, self._db, self._flow, self._table = changes, changes.db, flow, quote(flow.resource)
+        self._layout = layout_of(self._db, flow.resource)
+        sql.require_columns(flow, self._layout.columns)
+        keys = self._keys = sql.key_columns(flow)
+        equal = " AND ".join(f"{quote(name)} = ?" for name in keys)
+        self._select = f"SELECT {quoted(self._layout.columns)} FROM {self._table} WHERE {equal}"
+        self._same_key = same_key(keys, (f"?{number + 1}" for number in range(len(keys))))
+        self._key_places = [self._layout.columns.index(name) for name in keys]
+        self._version = changes.latest()
+
+    def write(self, writes: Sequence[Write]) -> list[Result]:
+        """Raises Refused."""
+        return [self._write(write) for write in writes]
+
+    def commit(self) -> None:
+        """Raises Refused, if a deferred constraint fails."""
+        try:
+            self._db.connection.commit()
+        except sqlite3.IntegrityError as error:
+            raise Refused(f"SQLite refused the row: {error}.") from None
+
+    def _write(self, write: Write) -> Result:
+        if reason := sql.unknown_column(self._flow, write, self._layout.columns):
+            return Result("rejected", reason)
+        try:
+            old, is_taken = self._find(write.key_data)
+            if is_taken and not write.deleted:
+                return Result(
+                    "rejected",
+                    f"The table {self._flow.resource} has a row with another key that it takes for the same. "
+                    "Change one of the two keys, or the type or collation of the key's column.",
+                )
+            self._apply(write, exists=old is not None)
+        except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError) as error:
+            reason = f"SQLite refused the row: {error}."
+            if not self._db.connection.in_transaction:
+                raise Refused(reason) from None
+            return Result("rejected", reason)
+        new, is_taken = self._find(write.key_data)
+        if is_taken and old is None and not write.deleted:
+            raise Refused(
+                f"The table {self._flow.resource} would store this key as another one, as an INTEGER column does with "
+                "007. Change the key, or make its column TEXT."
+            )
+        return self._result(old, new)
+
+    def _find(self, key: Key) -> tuple[Record | None, bool]:
+        """The row of a key, and whether only the row of another key is in its place."""
+        parts = self._parts(key)
+        rows, spelled = self._db.rows(self._select, *parts), [values.key_text(part) for part in parts]
+        for row in rows:
+            if [values.key_text(row[place]) for place in self._key_places] == spelled:
+                return values.record(self._layout.columns, row, self._layout.kinds), False
+        return None, bool(rows)
+
+    def _parts(self, key: Key) -> list[Any]:
+        return [key[name] for name in self._keys]
+
+    def _apply(self, write: Write, *, exists: bool) -> None:
+        if exists and write.deleted:
+            self._db.execute(f"DELETE FROM {self._table} WHERE {self._same_key}", self._parts(write.key_data))
+        elif exists:
+            self._update(write.key_data, self._layout.writable(write.changed))
+        elif self._flow.creates and not write.deleted:
+            row = self._layout.writable(write.data) | write.key_data
+            marks = ", ".join("?" * len(row))
+            self._db.execute(f"INSERT OR ABORT INTO {self._table} ({quoted(row)}) VALUES ({marks})", [*row.values()])
+
+    def _update(self, key: Key, row: Record) -> None:
+        if row:
+            numbered = enumerate(row, len(self._keys) + 1)
+            assignments = ", ".join(f"{quote(name)} = ?{number}" for number, name in numbered)
+            update = f"UPDATE OR ABORT {self._table} SET {assignments} WHERE {self._same_key}"
+            self._db.execute(update, [*self._parts(key), *row.values()])
+
+    def _result(self, old: Record | None, new: Record | None) -> Result:
+        before, self._version = self._version, self._changes.latest()
+        is_recorded = self._version > before
+        if is_recorded and (touched := new or old):
+            self._mark_own({name: touched[name] for name in self._keys}, before)
+        if new is None:
+            return Result()
+        return Result(event=Event(self._flow.resource, new, version=self._version, current=True, own=is_recorded))
+
+    def _mark_own(self, key: Key, after: int) -> None:
+        """What the application's triggers did to other rows in response remains the application's edit."""
+        more = True
+        while more:
+            rows, more = self._changes.page_after(after)
+            for row in rows:
+                after = row[0]
+                event = event_of(row) if row[1] in ROW_OPS else None
+                if event and event.resource == self._flow.resource and key.items() <= event.data.items():
+                    self._changes.mark_own(after)
