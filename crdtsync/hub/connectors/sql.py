@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 from crdtsync.hub import expressions
 from crdtsync.hub.connector import Problem, Unavailable, Write
@@ -53,6 +53,40 @@ def missing_columns(flow: Flow, columns: Collection[str]) -> Iterator[tuple[str,
         on_row = [moved.lines] if moved.lines else [*flow.key_paths, moved.id, moved.amount]
         used = {"movements": [] if flow.transform else columns_in([moved.document, moved.at, *on_row])}
     return ((key, name) for key, names in used.items() for name in names if name not in columns)
+
+
+def transforms_out(flow: Flow) -> bool:
+    return bool(flow.transform_out if flow.inbound else flow.transform)
+
+
+def unmapped_fields(flow: Flow) -> list[str]:
+    """The fields of the entity that a flow without a map reads or writes under their own names."""
+    if flow.map or flow.movements or flow.transform or flow.transform_out:
+        return []
+    return [name for name in flow.fields if flow.inbound or _writes(flow, name)]
+
+
+def _writes(flow: Flow, name: str) -> bool:
+    return flow.outbound and name not in flow.read_only and (flow.pii or not flow.fields[name].pii)
+
+
+def field_problems(flow: Flow, columns: Collection[str], add_column: Callable[[str], str]) -> Iterator[Problem]:
+    """Where the columns of a table and the entity's fields differ, if the flow has no map.  `add_column` gives SQL."""
+    fields, table = unmapped_fields(flow), flow.resource
+    for name in (name for name in fields if name not in columns and name not in key_columns(flow)):
+        if _writes(flow, name):
+            advice = f"Give the flow a `map`, list the field in `read_only`, or run: {add_column(name)}"
+            yield Problem(f"The table {table} has no column for the field {name!r}. {advice}", flow, "resource")
+        elif not flow.outbound and flow.fields[name].merge != "ledger":
+            message = f"The table {table} has no column for the field {name!r}. If it has another name, add a `map`."
+            yield Problem(message, flow, "resource", warning=True)
+    used = {*fields, *key_columns(flow)}
+    if flow.inbound and fields and (left_out := [name for name in columns if name not in used]):
+        message = (
+            f"The flow leaves out these columns of {table}: {', '.join(left_out)}. Without a `map` it reads only the "
+            f"fields that [entities.{flow.entity}.fields] lists. List them there, or name the wanted ones in a `map`."
+        )
+        yield Problem(message, flow, "resource", warning=True)
 
 
 def require_columns(flow: Flow, columns: Collection[str], also: Iterable[str] = ()) -> None:

@@ -22,6 +22,7 @@
 | `epoch`       | tells when a target may have lost rows                    |
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |
+| `services`    | how managed services change a setting                     |
 | `checks`      | `crdtsync hub check`                                      |
 """
 

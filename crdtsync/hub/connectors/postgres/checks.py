@@ -10,18 +10,25 @@ from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres.database import Database, MissingTable, Relation, table_name
+from crdtsync.hub.connectors.postgres.database import Database, MissingTable, NotATable, Relation, table_name
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, obstacles
+from crdtsync.hub.connectors.postgres.services import service_of
+from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.spec import Flow
 
-RESTART = "Restart the server after you run:"
 REPLICATION = """
     SELECT current_setting('wal_level'), current_setting('max_replication_slots')::int,
         (SELECT count(*) FROM pg_replication_slots), current_setting('max_slot_wal_keep_size') = '-1',
         rolsuper OR rolreplication
             OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(r.oid, 'USAGE'))
     FROM pg_roles WHERE rolname = current_user
+"""
+REQUIRED = """
+    SELECT attname FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+    WHERE attrelid = %s::oid AND attnum > 0 AND attnotnull AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL
+        AND NOT attisdropped AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND NOT tgisinternal)
+    ORDER BY attnum
 """
 MAY_PUBLISH = """
     SELECT pg_has_role(relowner, 'USAGE') AND coalesce(
@@ -55,12 +62,18 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
         except MissingTable as error:
             yield Problem(f"{error} Choose the types, then run: {_create_table(flow)}", flow, "resource")
             continue
+        except NotATable as error:
+            yield Problem(str(error), flow, "resource")
+            continue
         except psycopg2.errors.InsufficientPrivilege:
             grant = f"GRANT USAGE ON SCHEMA {quote(flow.resource.partition('.')[0])} TO {user};"
             yield Problem(f"The role cannot use the schema of {flow.resource}. Run: {grant}", flow, "resource")
             continue
         yield from _privileges(db, flow, table, user)
         yield from _columns(flow, table)
+        yield from _unfilled(db, flow, table)
+        for reason in hidden_rows(db, table, flow, flows) if flow.options.mode != "outbox" or flow.backfill else ():
+            yield Problem(reason, flow, "resource", warning=not (flow.inbound and flow.backfill))
         if set(sql.key_columns(flow)) <= table.columns.keys():
             yield from _key(flow, table)
             yield from _identity(db, flow, table) if flow.inbound else ()
@@ -71,10 +84,11 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
 
 def _replication(db: Database, publication: Publication, user: str) -> Iterator[Problem]:
     ((level, slots_max, slots, unlimited, may_replicate),) = db.query(REPLICATION)
+    service = service_of(db)
     if level != "logical":
-        yield Problem(f"wal_level is {level}. {RESTART} ALTER SYSTEM SET wal_level = logical;", key="dsn")
+        yield Problem(f"wal_level is {level}. {service.change(*service.logical, 'Restart')}", key="dsn")
     if not may_replicate:
-        yield Problem(f"The role cannot read changes. Run: ALTER ROLE {user} REPLICATION;", key="dsn")
+        yield Problem(f"The role cannot read changes. Run: {service.grant.format(user=user)}", key="dsn")
     else:
         try:
             db.connect(LogicalReplicationConnection).close()
@@ -83,17 +97,15 @@ def _replication(db: Database, publication: Publication, user: str) -> Iterator[
             yield Problem(f"A replication connection failed: {reason}. Connect without a pooler.", key="dsn")
     state = publication.slot_state()
     if state is None and slots >= slots_max:
-        fix = f"ALTER SYSTEM SET max_replication_slots = {slots_max + 10};"
-        yield Problem(f"The server has no free replication slot. {RESTART} {fix}", key="dsn")
+        fix = service.change("max_replication_slots", slots_max + 10, "Restart")
+        yield Problem(f"The server has no free replication slot. {fix}", key="dsn")
     if state and state.lost:
         message = f"The slot {publication.slot} has lost its log. The hub will replace it and read the tables again."
         yield Problem(message, key="slot", warning=True)
     if unlimited:
-        fix = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';"
-        message = (
-            f"While the hub is stopped, its slot retains log without limit. Reload the server after you run: {fix}"
-        )
-        yield Problem(message, key="dsn", warning=True)
+        limit = "10240 (megabytes)" if service.place else "'10GB'"
+        fix = service.change("max_slot_wal_keep_size", limit, "Reload")
+        yield Problem(f"While the hub is stopped, its slot retains log without limit. {fix}", key="dsn", warning=True)
 
 
 def _publication(db: Database, publication: Publication, tables: Sequence[Relation]) -> Iterator[Problem]:
@@ -135,7 +147,8 @@ def _own_columns(flow: Flow) -> dict[str, str]:
 
 def _create_table(flow: Flow) -> str:
     options, keys = flow.options, sql.key_columns(flow)
-    columns = {name: "text" for _, name in sql.missing_columns(flow, ())} | _own_columns(flow)
+    columns = dict.fromkeys([*(name for _, name in sql.missing_columns(flow, ())), *sql.unmapped_fields(flow)], "text")
+    columns |= _own_columns(flow)
     primary = {"outbox": [options.id_column], "history": [*keys, options.valid_from_column]}.get(options.mode, keys)
     definitions = ", ".join(f"{quote(name)} {kind}" for name, kind in columns.items())
     return f"CREATE TABLE {table_name(flow.resource)} ({definitions}, PRIMARY KEY ({quoted(primary)}));"
@@ -147,10 +160,25 @@ def _columns(flow: Flow, table: Relation) -> Iterator[Problem]:
     for name, (key, kind) in missing.items():
         fix = f"ALTER TABLE {table.sql} ADD COLUMN {quote(name)} {kind};"
         yield Problem(f"The table {table.name} has no column {name!r}. Correct `{key}`, or run: {fix}", flow, key)
-    for name in sql.columns_in([*flow.key_paths, *flow.map.values()]) if flow.inbound else ():
-        if name in table.columns and table.columns[name].generated:
-            message = f"{name!r} is a generated column, whose changes are not replicated. Compute it in a `transform`."
-            yield Problem(message, flow, "map", warning=True)
+    yield from sql.field_problems(
+        flow,
+        [name for name in table.columns if name not in _own_columns(flow) or name in flow.fields],
+        lambda name: f"ALTER TABLE {table.sql} ADD COLUMN {quote(name)} text;",
+    )
+
+
+def _unfilled(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
+    """A column that every new row needs, and that a flow with a map does not write."""
+    if not (flow.outbound and flow.creates and flow.map) or sql.transforms_out(flow):
+        return
+    paths = [path for field, path in flow.map.items() if field not in flow.read_only]
+    written = {*sql.columns_in([*flow.key_paths, *paths]), *_own_columns(flow)}
+    for name in (name for (name,) in db.query(REQUIRED, table.oid) if name not in written):
+        message = (
+            f"The flow cannot create rows in {table.name}, because it does not write the column {name!r}, which is "
+            "NOT NULL and has no default. Add it to `map`, give it a default, or set creates = false."
+        )
+        yield Problem(message, flow, "map", warning=True)
 
 
 def _key(flow: Flow, table: Relation) -> Iterator[Problem]:
