@@ -44,6 +44,8 @@ def _request(key: str, payload: bytes | None) -> tuple[str, str] | None:
         return "hub.backfill", name
     if kind == "undos" and payload:
         return "hub.undo", name
+    if kind == "verify":
+        return "hub.verify", name
     if kind == "dead" and payload:
         return "hub.replay", name.removesuffix(COPY)
     if kind == "dead" and not name.endswith(COPY):

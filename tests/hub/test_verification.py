@@ -9,6 +9,7 @@ from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable, 
 from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
+from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.verification import budget, passes, verifier
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system, until
@@ -196,6 +197,23 @@ def test_a_target_that_has_lost_its_data_is_filled_at_once(start, systems):
     cache.epoch = "restarted"
     until(lambda: cache.records == systems["erp"].records)
     until(lambda: verification(running, "cache")["state"] == "verified")
+
+
+def test_an_operator_can_have_flows_verified_now(start, systems):
+    running, cache = start(AFTER_GAPS, AFTER_GAPS), systems["cache"]
+    store = running.pipeline.state
+    cache.answer = lambda write: Result()
+    lose(cache, 1, 2)
+    until(lambda: [(row["state"], row["drift"]) for row in verify(store, "cache")] == [("drift", 2)])
+    cache.answer = lambda write: None
+    rows = [(row["flow"], row["done"], row["state"], row["repaired"]) for row in verify(store)]
+    assert rows == [("erp.item", True, "verified", 0), ("cache.item", True, "verified", 2)]
+    systems["erp"].hides_rows = True
+    assert [(row["state"], row["detail"]) for row in verify(store, "erp")] == [
+        ("failed", "The role cannot see all rows.")
+    ]
+    actions.pause(store, "cache")
+    assert [row["done"] for row in verify(store, "cache", wait=0.3)] == [False]
 
 
 def test_changes_in_flight_are_no_differences(start, systems):

@@ -46,6 +46,7 @@ class Report(Struct):
     repaired: int = 0  # records for which a repair was made, in all passes
     question: Question | None = None
     error: str = ""  # why the last pass did not come to its end
+    request: str | None = None  # the last one of an operator that has been carried out
     epoch: str | None = None  # see `Connector.epoch`
 
 

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
         selection,
         status,
         undo,
+        verify,
         views,
         why,
     )
@@ -44,6 +45,7 @@ __all__ = [
     "selection",
     "status",
     "undo",
+    "verify",
     "views",
     "why",
 ]

@@ -18,13 +18,18 @@ SLOW_DELIVERIES_MIN = 10  # a single one after an outage says little
 STALLED_SECONDS = 10  # beyond `latency_max`, for which a backlog may last
 
 
+def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:
+    """Of the two flows of a two-way link, the one that reads.  Any other flow is verified under its own name."""
+    return next((each for each in hub.readers(flow.entity) if flow.two_way and each.links == flow.links), flow)
+
+
 def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | None:
     """None if the flow cannot be verified.  Both directions of a two-way link have the same.
 
     Its `state` is the first that applies of `decision` (a conflict waits for a person), `failed`, `gap`, `drift`,
     `verified`, `off` and `pending`.
     """
-    reader = next((each for each in hub.readers(flow.entity) if flow.two_way and each.links == flow.links), flow)
+    reader = verified_flow(hub, flow)
     report = verifications.load_report(store, reader.name, reader.fingerprint)
     if report is None:
         return None

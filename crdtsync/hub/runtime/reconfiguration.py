@@ -103,7 +103,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     for name, _ in list(store.rows.items(state.BACKFILLS)):
         if name not in routes or not routes[name].flow.inbound:
             store.rows.delete(state.BACKFILLS + name)
-    for rows, prefix in ((store.rows, state.GAPS), (store.logs, state.VERIFIED)):
+    for rows, prefix in ((store.rows, state.GAPS), (store.rows, state.VERIFY_REQUESTS), (store.logs, state.VERIFIED)):
         rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in routes])
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
         if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:

@@ -47,6 +47,7 @@ class Schedule:
         self.confirms = False  # the next pass is to show that repairs have worked
         self.hurries = False  # and they followed a gap
         self.failures, self.retry_at = 0, 0.0
+        self.request = report.request  # an operator's last one
         self.gap_seen: tuple[str, float] = ("", 0)  # the id of the open gap, and when the verifier first saw it
         if report.error or report.drift:
             self.due = 0
@@ -79,20 +80,33 @@ class Verifier:
 
     def _run(self, worker: Worker) -> None:
         self._watch_epochs(is_idle=True)
+        for schedule in self._schedules:
+            self._take_request(schedule)
         now = time.time()
         due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
-        schedule = self._most_urgent() or next(filter(self._is_ready, due), None)
-        if schedule is None:
+        chosen = self._most_urgent() or next(filter(self._is_ready, due), None)
+        if chosen is None:
             worker.sleep(WAKE)
         else:
-            self._verify(schedule)
+            self._verify(chosen)
         worker.succeeded()
+
+    def _has_new_request(self, schedule: Schedule) -> bool:
+        return self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name) not in (None, schedule.request)
+
+    def _take_request(self, schedule: Schedule) -> None:
+        """The operator may have removed an obstacle, so all is tried again."""
+        if self._has_new_request(schedule):
+            schedule.request = self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name)
+            schedule.retry_at, schedule.confirms, schedule.memory.attempts = 0, False, Attempts()
 
     def _most_urgent(self) -> Schedule | None:
         return next((each for each in self._schedules if self._is_urgent(each) and self._is_ready(each)), None)
 
     def _is_urgent(self, schedule: Schedule) -> bool:
-        """Whether the flow has a gap that no pass has seen, an answer from a person, or repairs after either."""
+        """Whether the flow has a gap that no pass has seen, a request or an answer, or repairs after those."""
+        if schedule.request != schedule.report.request:
+            return True
         gap, question = verifications.open_gap(self._store, schedule.flow.name), schedule.report.question
         if gap is not None and (question is None or question.gap != gap.id):
             return self._has_calmed_down(schedule, gap)
@@ -166,7 +180,9 @@ class Verifier:
             self._watch_epochs(is_idle=False)
             if self.worker.stopping or not self._is_running(schedule):
                 raise Interrupted
-            if verifications.open_gap(self._store, flow.name) != gap or (not is_urgent and self._most_urgent()):
+            if verifications.open_gap(self._store, flow.name) != gap:
+                raise Interrupted
+            if not is_urgent and (self._most_urgent() or any(map(self._has_new_request, self._schedules))):
                 raise Interrupted
 
         pace = None if is_urgent else Pace(self._budget)
@@ -192,6 +208,10 @@ class Verifier:
         question = done.questions.ask()
         if counts.repaired:
             log.warning("%s: verification repairs records that differed: %d", flow.name, counts.repaired)
+        schedule.confirms = done.repairs.has_queued and (gap is not None or not schedule.confirms) and question is None
+        schedule.hurries = schedule.confirms and was_urgent
+        schedule.due = time.time() + (0 if schedule.confirms else schedule.every or math.inf)
+        schedule.failures = 0
         report = replace(
             before,
             finished=time.time(),
@@ -209,17 +229,16 @@ class Verifier:
             if gap is not None and question is None and verifications.open_gap(self._store, flow.name) == gap:
                 self._store.rows.delete(state.GAPS + flow.name)
                 self._source.gaps.stop_watching(flow)
-        schedule.confirms = done.repairs.has_queued and (gap is not None or not schedule.confirms)
-        schedule.hurries = schedule.confirms and was_urgent and question is None
-        schedule.due = time.time() + (0 if schedule.confirms and question is None else schedule.every or math.inf)
-        schedule.failures = 0
+        if report.request != schedule.request and not schedule.hurries:
+            self._store_report(schedule, replace(report, request=schedule.request))
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:
         if self.worker.stopping:
             return
         if message != schedule.report.error:
             log.warning("%s cannot be verified: %s", schedule.flow.name, message)
-            self._store_report(schedule, replace(schedule.report, error=message))
+        self._store_report(schedule, replace(schedule.report, error=message, request=schedule.request))
+        schedule.due = 0
         schedule.memory = Memory([], Attempts())  # the ranges may no longer fit the table
         schedule.failures += 1
         longest = RETRY_SECONDS_MAX if self.worker.connector.scans_cheaply else EVERY_OTHERWISE

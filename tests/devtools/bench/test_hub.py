@@ -56,9 +56,13 @@ def test_debezium_reads_every_change(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_one_way_hub_copies_the_table(tmp_path: Path) -> None:
-    require("hub-one-way")
-    found = sample("hub-tables", "hub-one-way", tmp_path)
+@pytest.mark.parametrize(
+    ("workload", "system"),
+    [("hub-tables", "hub-one-way"), ("hub-tables", "hub-verifying"), ("hub-verification", "hub-one-way")],
+)
+def test_one_way_hub_copies_the_table(workload: str, system: str, tmp_path: Path) -> None:
+    require(system)
+    found = sample(workload, system, tmp_path)
     assert found.checks and found.right, found.checks
 
 

@@ -67,6 +67,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
     }  # fmt: skip
     assert goals == {id: [f"{goal} of the peer"] for id, goal in ratios.items()} | {
         "E2": ["≥ 2 of the peer"] * 3, "H1": ["≥ 2 of the peer", "≥ 10,000/s"], "H2": ["≤ 100 ms"],
+        "H8": ["≥ 0.95 of the peer", "≥ 20"],
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"],
     }  # fmt: skip
     assert list(goals)[-2:] == ["S9", "S10"]

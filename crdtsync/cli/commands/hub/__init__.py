@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, records, setup, views
+from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, records, setup, verify, views
 from crdtsync.errors import ExtraMissing
 
 
@@ -26,7 +26,8 @@ class HubGroup(click.Group):
 
 COMMANDS = (
     setup.init, setup.check, flows.status, flows.backfill, flows.pause, flows.resume, views.events, conflicts.conflicts,
-    dlq.dlq, records.why, history.history, history.undo, records.reconcile, records.forget, views.report, views.view,
+    dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile, records.forget,
+    views.report, views.view,
 )  # fmt: skip
 
 

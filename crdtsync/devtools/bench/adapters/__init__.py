@@ -52,6 +52,7 @@ ADAPTERS = {
     "hub-postgres": ("crdtsync.devtools.bench.adapters.hubs", "PostgresToStore"),
     "hub-postgres-redis": ("crdtsync.devtools.bench.adapters.hubs", "PostgresToRedis"),
     "hub-one-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubOneWay"),
+    "hub-verifying": ("crdtsync.devtools.bench.adapters.table_copies", "HubVerifying"),
     "hub-two-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWay"),
     "postgres-replication": ("crdtsync.devtools.bench.adapters.table_copies", "LogicalReplication"),
     "hub-settled": ("crdtsync.devtools.bench.adapters.settled_stores", "SettledHub"),

@@ -74,14 +74,26 @@ class HubProcess:
         self.wait_for(self._idle)
 
     def _idle(self) -> bool:
-        from crdtsync.hub.operations import NotFound, description, status
+        from crdtsync.hub.operations import NotFound
 
         time.sleep(STATUS_SECONDS)
         try:
-            found = status.status(description.find(self.client))
+            found = self.status()
         except NotFound:  # the node serves before its hub has started
             return False
         return bool(found["healthy"]) and all(map(_caught_up, found["flows"]))
+
+    def status(self) -> dict[str, Any]:
+        """Return what `crdtsync hub status` shows."""
+        from crdtsync.hub.operations import description, status
+
+        return status.status(description.find(self.client))
+
+    def verify(self) -> list[dict[str, Any]]:
+        """Do what `crdtsync hub verify` does."""
+        from crdtsync.hub.operations import description, verify
+
+        return verify.verify(description.find(self.client), wait=WAIT_SECONDS)
 
     def check_store(self, ids: Sequence[int], expected: Callable[[int], Record]) -> Check:
         """Compare some of the records in the store."""

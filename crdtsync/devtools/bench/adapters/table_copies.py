@@ -14,6 +14,7 @@ from crdtsync.devtools.bench.adapters.hubs import ENTITY, WAIT_SECONDS, HubProce
 from crdtsync.devtools.bench.adapters.orders import COLUMNS, TABLE, Orders
 from crdtsync.devtools.bench.adapters.postgres_server import Postgres
 from crdtsync.devtools.bench.adapters.servers import wait_until
+from crdtsync.devtools.bench.results import Check
 
 
 class TableCopy(Adapter):
@@ -40,6 +41,10 @@ class TableCopy(Adapter):
     def wait_for(self, done: Callable[[], object]) -> None:
         """Wait until `done` is true. Raises EnvironmentFault if the system ends or the wait times out."""
         raise NotImplementedError
+
+    def checks(self) -> list[Check]:
+        """Return the system's own checks of a run."""
+        return []
 
     def close(self) -> None:
         self._resources.close()
@@ -79,6 +84,7 @@ class HubOneWay(TableCopy):
     semantics = "mapped, merged per field, stored with its sync state, and written to the target"
     durability = "synced before the source gets the confirmation"
     directions = ("in", "out")  # of the source's flow and of the target's
+    flow_settings = ""
 
     @classmethod
     def missing(cls) -> str:
@@ -89,7 +95,7 @@ class HubOneWay(TableCopy):
         return crdtsync.__version__
 
     def hub_file(self) -> str:
-        """Return the hub file. All its settings are the defaults."""
+        """Return the hub file. Apart from `flow_settings`, it has the defaults."""
         fields = ", ".join(f'{name} = "lww"' for name in COLUMNS)
         text = f"entities.{ENTITY}.fields = {{ {fields} }}\n"
         tables = {"source": self.source, "target": self.target}
@@ -104,12 +110,17 @@ class HubOneWay(TableCopy):
                 entity = "{ENTITY}"
                 direction = "{direction}"
                 resource = "{TABLE}"
+                {self.flow_settings}
             """
         return text
 
-    def start(self) -> None:
+    def launch(self) -> None:
+        """Start the hub's process, without waiting for its backfill."""
         self.hub = self._resources.enter_context(closing(HubProcess(self.directory, self.hub_file())))
         self.reader_pid = self.hub.process.pid
+
+    def start(self) -> None:
+        self.launch()
         self.hub.wait_until_idle()
         self.wait_for(self.source.server.streaming)
 
@@ -122,6 +133,18 @@ class HubOneWay(TableCopy):
         ends = {table.server: table.server.log_position() for table in (self.source, self.target)}
         self.wait_for(lambda: all(server.confirmed(end) for server, end in ends.items()))
         self.hub.wait_until_idle()
+
+
+class HubVerifying(HubOneWay):
+    """The same, with one verification after another at the ordinary pace, as on a table that is large."""
+
+    title = "crdtsync hub, PostgreSQL to PostgreSQL, one way, verifying all the time"
+    flow_settings = 'verify_every = "1ms"'
+
+    def checks(self) -> list[Check]:
+        found = [flow["verification"] for flow in self.hub.status()["flows"]]
+        is_right = all(each["last"] is not None and not each["repaired"] for each in found)
+        return [Check("verification runs, and takes no change in flight for drift", is_right, str(found))]
 
 
 class HubTwoWay(HubOneWay):

@@ -41,6 +41,7 @@ DRIVERS = {
     "hub_tables": "crdtsync.devtools.bench.drivers.hub_tables",
     "hub_size": "crdtsync.devtools.bench.drivers.hub_size",
     "hub_latency": "crdtsync.devtools.bench.drivers.hub_latency",
+    "hub_verification": "crdtsync.devtools.bench.drivers.hub_verification",
     "hub_webhooks": "crdtsync.devtools.bench.drivers.hub_webhooks",
     "hub_backfill": "crdtsync.devtools.bench.drivers.hub_backfill",
 }

@@ -75,6 +75,7 @@ def measure(task: Task, params: Params) -> Sample:
         checks = [
             Check("both tables are equal", system.source.contents() == system.target.contents()),
             Check("nothing is written back to the source", backlogs.source_untouched()),
+            *system.checks(),
         ]
     figures = {
         "rate": 2 * len(ids) / (inserting + updating),

@@ -1,0 +1,44 @@
+"""`crdtsync hub verify`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from crdtsync.cli.commands.hub.common import Row, lines_of, patience_option, with_hub
+from crdtsync.cli.options import output_option
+from crdtsync.cli.output import Printer
+from crdtsync.daemon.escape import safe
+
+if TYPE_CHECKING:
+    from crdtsync.hub.state import State
+
+
+@click.command("verify")
+@click.argument("name", metavar="[FLOW|SYSTEM]", default="")
+@patience_option(600)
+@with_hub
+@output_option
+def verify(store: State, output: str, name: str, wait: float) -> int:
+    """Have the hub verify and repair flows now, without waiting for their turn.
+
+    The exit code is 1 if a flow is left with drift, an error or a decision for a person, and 3 if the hub has not
+    finished in time. It goes on nevertheless.
+    """
+    from crdtsync.hub.operations.verify import verify as verify_now
+
+    rows = verify_now(store, name, wait=wait)
+    Printer(output).one({"flows": rows}, _lines(rows))
+    if any(row["done"] and row["state"] != "verified" for row in rows):
+        return 1
+    return 0 if all(row["done"] for row in rows) else 3
+
+
+def _lines(rows: list[Row]) -> Iterator[str]:
+    shown = [row if row["done"] else row | {"state": "not finished", "records": None} for row in rows]
+    yield from lines_of(shown, ("flow", "state", "records", "repaired", "drift", "foreign"))
+    yield from (safe(f"{row['flow']}: {row['detail']}") for row in rows if row["done"] and row["detail"])
+    if not all(row["done"] for row in rows):
+        yield "A flow that is paused, failing or in its backfill has to wait. See: crdtsync hub status"

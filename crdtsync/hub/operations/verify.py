@@ -1,0 +1,52 @@
+"""Has the hub verify flows now, at full speed, instead of at their next turn."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from crdtsync.hub import state
+from crdtsync.hub.logs import verifications
+from crdtsync.hub.operations import health
+from crdtsync.hub.operations.description import FlowInfo, describe
+from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.reading import wait_until
+from crdtsync.hub.state import State
+
+Row = dict[str, Any]
+
+
+def verify(store: State, name: str = "", *, wait: float = 600) -> list[Row]:
+    """Verify and repair a flow, the flows of a system, or all.  The request is stored, like a backfill's.
+
+    Returns for each flow its `verification` as the status has it, with `flow`, and with `done`: whether the hub has got
+    through it within `wait` seconds.  `repaired` counts only since the request.
+    """
+    hub, request = describe(store), state.unique_id()
+    named = (health.verified_flow(hub, flow) for flow in (hub.flows_named(name) if name else hub.flows))
+    before = {flow.name: report for flow in named if (report := _report(store, flow)) is not None}
+    if not before:
+        raise Rejected(
+            f"{f'No flow of {name}' if name else 'No flow'} can be verified.",
+            hint="That takes a system that can list its records, and a hub that has run it.",
+        )
+    flows = [flow for flow in hub.flows if flow.name in before]
+    for flow in flows:
+        store.rows.put(state.VERIFY_REQUESTS + flow.name, request)
+    store.node.sync()
+
+    def is_done(flow: FlowInfo) -> bool:
+        report = _report(store, flow)
+        return report is None or report.request == store.rows.get(state.VERIFY_REQUESTS + flow.name)
+
+    wait_until(lambda: all(map(is_done, flows)), time.monotonic() + wait)
+    done = {flow.name: is_done(flow) for flow in flows}
+    return [
+        {"flow": flow.name, "done": done[flow.name], **row, "repaired": row["repaired"] - before[flow.name].repaired}
+        for flow in flows
+        if (row := health.verification_of(store, hub, flow)) is not None
+    ]
+
+
+def _report(store: State, flow: FlowInfo) -> verifications.Report | None:
+    return verifications.load_report(store, flow.name, flow.fingerprint)
