@@ -50,6 +50,7 @@ nav:
       - guide/import-export.md
       - guide/hub.md
       - guide/hub-operations.md
+      - guide/hub-verification.md
       - guide/hub-history.md
       - guide/hub-large-values.md
       - guide/connectors.md

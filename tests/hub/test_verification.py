@@ -290,6 +290,15 @@ def test_an_empty_table_always_waits_and_the_conflict_lapses_when_it_is_filled_a
     assert [row["status"] for row in views.conflict_log(running.pipeline.state)] == ["lapsed"]
 
 
+def test_records_that_a_changed_key_leaves_behind_are_not_deleted_unasked(start, systems):
+    running = start()
+    running.stop()
+    running.config.flows[0].key = "price"
+    with type(running)(running.node, running.config) as again:
+        assert "Records that are gone from erp: 10." in question(again)["reason"]  # "00" to "09" are now "0" to "9"
+        assert systems["cache"].get("00")
+
+
 def test_an_answer_does_not_cover_records_that_vanished_after_the_question(start, systems):
     running, erp = start(AFTER_GAPS + "deletes_max = 1"), systems["erp"]
     lose(erp, 1, 2)

@@ -37,6 +37,7 @@ class Question(Struct):
 class Report(Struct):
     fingerprint: str  # of the flow; one that has changed starts again
     since: float  # when the hub began to verify the flow
+    has_changed: bool = False  # the flow was another one at its last complete pass, perhaps with other keys
     finished: float | None = None  # the last complete pass; the counts are of that pass
     records: int = 0  # that the system has, or should have
     different: int = 0  # of them
@@ -67,6 +68,14 @@ def note_gap(store: State, flow: str, kind: GapKind, reason: str) -> None:
 def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
     row = store.logs.get(state.VERIFIED + flow)
     return msgspec.convert(row, Report) if row is not None and row["fingerprint"] == fingerprint else None
+
+
+def begin_report(store: State, flow: str, fingerprint: str) -> Report:
+    """The flow's report, which is stored anew if the flow is new or has changed."""
+    if (report := load_report(store, flow, fingerprint)) is None:
+        report = Report(fingerprint, time.time(), has_changed=store.logs.get(state.VERIFIED + flow) is not None)
+        store_report(store, flow, report)
+    return report
 
 
 def store_report(store: State, flow: str, report: Report) -> None:

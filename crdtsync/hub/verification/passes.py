@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.logs.verifications import OpenGap, Question
+from crdtsync.hub.logs.verifications import OpenGap, Report
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch, Vanished
 from crdtsync.hub.operations.listing import KnownRange, Listed
 from crdtsync.hub.operations.reading import chunks
@@ -65,14 +65,14 @@ class Pass:
         timing: Timing,
         memory: Memory,
         gap: OpenGap | None,
-        question: Question | None,
+        report: Report,
     ) -> None:
         self._config, self._side, self._flow, self._connector = pipeline.config, side, side.flow, connector
         self._timing, self._attempts, self._after_gap = timing, memory.attempts, gap is not None
         self._comparison = Comparison(pipeline.state, side, connector, self._rest, memory.ranges)
         self._delivered_at_start = self._delivered_at_step = timing.delivered_until()
         self.repairs = Repairs(pipeline, side, source)
-        self.questions = Questions(pipeline.state, side, gap, question)
+        self.questions = Questions(pipeline.state, side, gap, report)
         self.counts = Counts()
         others = [flow for flow in connector.flows if flow.outbound and flow.name not in side.names]
         self._is_shared = any(flow.resource == side.flow.resource != "" for flow in others)

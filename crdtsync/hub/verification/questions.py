@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from crdtsync.hub import state
-from crdtsync.hub.logs.verifications import OpenGap, Question
+from crdtsync.hub.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.state import State
@@ -17,7 +17,8 @@ EXAMPLES_MAX = 5
 class Questions:
     """For one pass.  An answer holds only for what the person was told: not after a further gap, nor for many more."""
 
-    def __init__(self, store: State, side: Side, gap: OpenGap | None, earlier: Question | None) -> None:
+    def __init__(self, store: State, side: Side, gap: OpenGap | None, report: Report) -> None:
+        earlier, self._has_changed = report.question, report.has_changed
         self._store, self._side, self._flow, self._gap, self._earlier = store, side, side.flow, gap, earlier
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
         self.is_restore = "restored" in self._kinds
@@ -38,7 +39,8 @@ class Questions:
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
         is_many = len(keys) > flow.deletes_max or "held" in self._kinds
-        if not self.is_restore and not (flow.deletes and (is_many or is_doubtful or earlier is not None)):
+        needs_a_person = is_many or is_doubtful or self._has_changed or earlier is not None
+        if not self.is_restore and not (flow.deletes and needs_a_person):
             return "follow"
         self._vanished = len(keys)
         self._examples = [*self._examples, *keys[:EXAMPLES_MAX]][:EXAMPLES_MAX]

@@ -70,9 +70,8 @@ class Verifier:
         self.worker = Worker(pipeline, f"verify/{system}", self._run, system)
 
     def _schedule_for(self, side: Side, deliveries: Mapping[str, Delivery], default_every: float) -> Schedule:
-        flow, fingerprint = side.flow, side.route.fingerprint
-        if (report := verifications.load_report(self._store, flow.name, fingerprint)) is None:
-            verifications.store_report(self._store, flow.name, report := Report(fingerprint, time.time()))
+        flow = side.flow
+        report = verifications.begin_report(self._store, flow.name, side.route.fingerprint)
         every = default_every if flow.verify_every is None else flow.verify_every
         return Schedule(side, report, every, deliveries[side.writer.flow.name] if side.writer else None)
 
@@ -188,8 +187,8 @@ class Verifier:
         pace = None if is_urgent else Pace(self._budget)
         timing = Timing(self.worker, flow, self._source, schedule.delivery, go_on, pace)
         try:
-            connector, question = self.worker.connector, schedule.report.question
-            done = Pass(self._pipeline, schedule.side, self._source, connector, timing, schedule.memory, gap, question)
+            connector, report = self.worker.connector, schedule.report
+            done = Pass(self._pipeline, schedule.side, self._source, connector, timing, schedule.memory, gap, report)
             done.run()
             self._finish(schedule, done, gap, was_urgent=is_urgent)
         except Interrupted:
@@ -214,6 +213,7 @@ class Verifier:
         schedule.failures = 0
         report = replace(
             before,
+            has_changed=False,
             finished=time.time(),
             records=counts.records,
             different=counts.different,
