@@ -48,8 +48,9 @@ cdef object astuple = _msgspec.structs.astuple
 
 include "hub_codec.pxi"
 include "hub_objects.pxi"
-include "hub_postgres.pxi"
 include "hub_spans.pxi"
+include "hub_postgres.pxi"
+include "hub_postgres_packed.pxi"
 include "hub_settled_row.pxi"
 include "hub_settled_edits.pxi"
 include "hub_mapping.pxi"

@@ -66,6 +66,10 @@ cdef inline int put_sized(Buffer* out, unsigned char kind, Py_ssize_t length) ex
 cdef inline int put_text(Buffer* out, object text) except -1:
     cdef Py_ssize_t size
     cdef const char* data = PyUnicode_AsUTF8AndSize(text, &size)
+    return put_utf8(out, data, size)
+
+
+cdef inline int put_utf8(Buffer* out, const char* data, Py_ssize_t size) except -1:
     reserve(out, HEAD_MAX + size)
     if size < 32:
         put_byte(out, 0xA0 | size)

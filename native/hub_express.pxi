@@ -28,10 +28,10 @@ cdef class Lane:
 
 @cython.final
 cdef class Express:
-    """For one page. `lanes` are by resource, or under "" for all resources."""
+    """For one page. `lanes` are by resource, or under "" for all resources. `event_type` is `PackedEvent`."""
 
     cdef Codec codec
-    cdef Maker events
+    cdef Maker events  # reads the fields of both kinds of events
     cdef dict lanes
     cdef object checksum
     cdef list found  # the lane and the key of each event that may be taken, in turn
@@ -44,11 +44,14 @@ cdef class Express:
     def find_keys(self, list events not None, double latest):
         """Give the lanes the keys of the leading events that are ordinary changes, up to the time `latest`."""
         cdef Lane lane
+        decoded_type = dataclass_of(self.events.kind)
         for event in events:
-            if type(event) is not self.events.kind or not self.is_ordinary(event, latest):
+            if not (type(event) is self.events.kind or type(event) is decoded_type):
+                return
+            if not self.is_ordinary(event, latest):
                 return
             lane = self.lanes.get(self.events.get(event, RESOURCE)) or self.lanes.get("")
-            key = None if lane is None else plain_key((<dict>self.events.get(event, DATA)).get(lane.columns.key_column))
+            key = None if lane is None else self.key_of(event, lane.columns)
             if key is None:
                 return
             lane.keys.append(key)
@@ -57,12 +60,21 @@ cdef class Express:
             self.found.append(lane)
             self.found.append(key)
 
+    cdef object key_of(self, event, ColumnReader columns):
+        data = self.events.get(event, DATA)
+        if type(data) is bytes and type(event) is self.events.kind:
+            part = key_in(data, columns.packed_key_column)
+            if part is not None:
+                return plain_key(part)
+            data = event.data
+        return plain_key((<dict>data).get(columns.key_column)) if type(data) is dict else None
+
     cdef bint is_ordinary(self, event, double latest) except -1:
         cdef Maker fields = self.events
         time, kind = fields.get(event, TIME), fields.get(event, TYPE)
         if type(time) is not float or not 0 < <double>time <= latest or fields.get(event, VERSION) is None:
             return False
-        if type(kind) is not str or not 0 < len(<str>kind) <= TEXT_MAX or type(fields.get(event, DATA)) is not dict:
+        if type(kind) is not str or not 0 < len(<str>kind) <= TEXT_MAX:
             return False
         return not (
             fields.get(event, DELETED)
@@ -87,13 +99,8 @@ cdef class Express:
 
     cdef bint take_event(self, Lane lane, event, Snapshot snapshot) except -1:
         cdef Maker fields = self.events
-        cdef dict data = fields.get(event, DATA)
-        cdef bytes packed
-        try:
-            packed = self.codec.pack(data)
-        except (TypeError, ValueError):
-            return False
-        if lane.reader is None or not lane.columns.fill(snapshot, data, packed):
+        cdef bytes packed = None if lane.reader is None else self.fill(lane.columns, event, snapshot)
+        if packed is None:
             return False
         snapshot.time, snapshot.version = fields.get(event, TIME), fields.get(event, VERSION)
         snapshot.own, snapshot.ref = fields.get(event, OWN), fields.get(event, REF)
@@ -110,6 +117,21 @@ cdef class Express:
         if not (snapshot.own and outcome is UNCHANGED):
             self.log(lane, fields.get(event, TYPE), snapshot, outcome, packed)
         return True
+
+    cdef bytes fill(self, ColumnReader columns, event, Snapshot snapshot):
+        """Give the snapshot an event's fields. Returns its packed data, or None if it needs the stages."""
+        cdef bytes packed
+        data = self.events.get(event, DATA)
+        if type(data) is bytes:
+            packed = data
+            if columns.fill_from_packed(snapshot, packed):
+                return packed
+        else:
+            try:
+                packed = self.codec.pack(data)
+            except (TypeError, ValueError):
+                return None
+        return packed if columns.fill(snapshot, event.data, packed) else None
 
     cdef int log(self, Lane lane, kind, Snapshot snapshot, outcome, bytes packed) except -1:
         """Pack the `event_log.Entry`."""

@@ -19,6 +19,22 @@ cdef class ItemBuilder:
         """`OneWay._planned` for each record that is settled, and None for any other."""
         return [self.whole_record(key, packed, flow_id, digest) for key, packed in zip(keys, rows)]
 
+    def packed_records(self, keys, list rows not None, str flow_id not None, digest, write_type, item_type):
+        """`whole_records` with a `PackedWrite` in a `PackedItem`. The flow's columns must be its fields."""
+        cdef Maker writes = maker_of(write_type)
+        cdef Row row = self.row
+        cdef StoredRecord record
+        cdef list items = []
+        for key, packed in zip(keys, rows):
+            if packed is None or not row.read_published(packed):
+                items.append(None)
+                continue
+            record = StoredRecord.__new__(StoredRecord)
+            record.builder, record.key, record.packed, record.flow_id, record.digest = self, key, packed, flow_id, digest
+            fields = key, None, record, None, False, False, None, None, "", row.version, row.decoded(row.time)
+            items.append(item_type(writes.make(fields), None))
+        return items
+
     cdef object whole_record(self, str key, bytes packed, str flow_id, digest):
         cdef Row row = self.row
         cdef char[17] version
@@ -61,6 +77,20 @@ cdef class ItemBuilder:
     cdef dict shaped(self, dict values):
         """`Mapper.shape`."""
         return values if self.columns is None else {self.columns[name]: value for name, value in values.items()}
+
+
+@cython.final
+@cython.no_gc
+cdef class StoredRecord:
+    """What a `packed.PackedWrite` holds in place of its fields: the arguments of `ItemBuilder.whole_record`."""
+
+    cdef ItemBuilder builder
+    cdef str key, flow_id
+    cdef bytes packed
+    cdef object digest
+
+    def write(self):
+        return self.builder.whole_record(self.key, self.packed, self.flow_id, self.digest).write
 
 
 def unchanged_since(list changes not None, list rows not None, read_version):

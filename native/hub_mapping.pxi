@@ -8,6 +8,55 @@ cdef frozenset SIMPLE = frozenset({type(None), bool, bytes, Datetime, _datetime.
 
 
 @cython.final
+@cython.internal
+cdef class Selection:
+    """Picks a flow's fields from packed data that has certain columns. `fields` has the index of each one's column."""
+
+    cdef list columns, fields  # their names, packed
+    cdef list places  # of each field, in `columns`
+    cdef Span* values  # of the columns, in the data that was last searched
+
+    def __cinit__(self, Codec codec not None, columns, dict fields not None):
+        self.columns, self.fields = [codec.pack(name) for name in columns], [codec.pack(name) for name in fields]
+        self.places = list(fields.values())
+        self.values = <Span*>PyMem_Realloc(NULL, len(self.columns) * sizeof(Span))
+        if self.values == NULL:
+            raise MemoryError
+
+    def __dealloc__(self):
+        PyMem_Free(self.values)
+
+    cdef bint find_values(self, bytes packed) except -1:
+        """Returns false if the data has other columns. Keep it alive while its values are used."""
+        cdef Span rest = span_of(packed), name
+        cdef Py_ssize_t count, index
+        if not take_count(&rest, MAP, &count) or count != len(self.columns):
+            return False
+        for index in range(count):
+            if not (take_value(&rest, &name) and take_value(&rest, &self.values[index])):
+                return False
+            if not equal_bytes(name, span_of(self.columns[index])):
+                return False
+        return True
+
+    cdef inline Span value_of(self, Py_ssize_t field) except *:
+        return self.values[<Py_ssize_t>self.places[field]]
+
+    cdef bytes packed_fields(self):
+        cdef Buffer out
+        cdef Py_ssize_t index
+        open_buffer(&out)
+        try:
+            put_container(&out, MAP, len(self.fields))
+            for index in range(len(self.fields)):
+                put_span(&out, span_of(self.fields[index]))
+                put_span(&out, self.value_of(index))
+            return taken(&out)
+        finally:
+            close_buffer(&out)
+
+
+@cython.final
 cdef class ColumnReader:
     """`columns` has the column of each field, or is None for all but the key's. `finish` says if a record is valid."""
 
@@ -17,12 +66,17 @@ cdef class ColumnReader:
     cdef bint is_typed
     cdef Py_ssize_t bytes_max
     cdef set names  # of the last record that `finish` accepted
+    cdef bytes packed_key_column
+    cdef Selection selection  # for the columns of the last packed event, if its fields have valid names
+    cdef uint32_t simple_codes  # a bit for each extension type that needs no conversion
 
     def __cinit__(self, Codec codec not None, flow, key_column, dict columns, bint is_typed, Py_ssize_t bytes_max, finish,
                   reading_type):
         self.codec = codec
         self.flow, self.key_column, self.columns, self.is_typed = flow, key_column, columns, is_typed
         self.bytes_max, self.finish, self.reading_type, self.names = bytes_max, finish, reading_type, set()
+        self.packed_key_column = codec.pack(key_column)
+        self.simple_codes = sum([1 << code for kind, code in codec.codes.items() if kind in SIMPLE or kind is int])
 
     def read(self, arrival):
         """Return the reading of an ordinary change, or None."""
@@ -37,13 +91,65 @@ cdef class ColumnReader:
     cdef bint fill(self, Snapshot snapshot, dict data, bytes packed) except -1:
         """Give a snapshot the fields of some data that has its key, and is `packed` already."""
         if self.columns is None and len(packed) <= self.bytes_max and self.is_plain(data, self.key_column):
-            snapshot.values, snapshot.packed, snapshot.key_column = data, packed, self.key_column
+            snapshot.packed, snapshot.key_column = packed, self.packed_key_column
             return len(data) > 1
-        snapshot.values, snapshot.key_column = self.values_of(data), None
-        if not snapshot.values:
+        values = self.values_of(data)
+        if not values:
             return False
-        snapshot.packed = self.codec.pack(snapshot.values)
+        snapshot.packed, snapshot.key_column = self.codec.pack(values), None
         return True
+
+    cdef bint fill_from_packed(self, Snapshot snapshot, bytes packed) except -1:
+        """`fill` without decoding the data, if its fields certainly have valid names and need no conversion."""
+        if self.is_typed:
+            return False
+        if self.selection is None or not self.selection.find_values(packed):
+            self.selection = self.selection_for(packed)
+            if self.selection is None or not self.selection.find_values(packed):
+                return False
+        cdef Selection selection = self.selection
+        cdef Py_ssize_t index
+        for index in range(len(selection.fields)):
+            if not self.is_simple(selection.value_of(index)):
+                return False
+        snapshot.packed, snapshot.key_column = selection.packed_fields(), None
+        return len(snapshot.packed) <= self.bytes_max
+
+    cdef Selection selection_for(self, bytes packed):
+        """None unless the data has fields, all with names that `finish` has accepted."""
+        cdef Span rest = span_of(packed), name, value
+        cdef Py_ssize_t count
+        cdef dict places = {}, fields
+        if not take_count(&rest, MAP, &count):
+            return None
+        for index in range(count):
+            if not (take_value(&rest, &name) and is_text(name) and take_value(&rest, &value)):
+                return None
+            places[decoded_text(name)] = index
+        if self.columns is None:
+            fields = {column: place for column, place in places.items() if column != self.key_column}
+        else:
+            fields = {field: places[column] for field, column in self.columns.items() if column in places}
+        if not fields or not self.names.issuperset(fields):
+            return None
+        return Selection(self.codec, places, fields)
+
+    cdef bint is_simple(self, Span value) noexcept:
+        """`is_plain` for one packed value."""
+        cdef unsigned char kind = value.data[0], code
+        cdef const unsigned char* text
+        cdef Time real
+        if 0x80 <= kind < 0xA0 or 0xDC <= kind <= 0xDF or kind == 0xC8 or kind == 0xC9:  # containers, long extensions
+            return False
+        if kind == 0xCB:
+            return take_time(&value, &real) and real.seconds == real.seconds
+        if not (0xD4 <= kind <= 0xD8 or kind == 0xC7):
+            return True
+        text = value.data + (3 if kind == 0xC7 else 2)
+        code = (text - 1)[0]
+        if code == self.codec.decimal_code:
+            return text[1 if text[0] == c"-" else 0] <= c"9"  # NaN and Infinity start with a letter
+        return code < 32 and self.simple_codes >> code & 1
 
     cdef dict values_of(self, dict data):
         """None if they are not valid."""

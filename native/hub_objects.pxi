@@ -17,7 +17,7 @@ cdef enum:
 
 @cython.final
 cdef class Maker:
-    """For a dataclass with slots and no `__post_init__`."""
+    """For a dataclass with slots and no `__post_init__`, or for its subclass in crdtsync.hub.packed."""
 
     cdef object kind
     cdef tuple defaults
@@ -31,7 +31,7 @@ cdef class Maker:
         self.kind, self.count = kind, len(fields)
         self.defaults = tuple([field.default for field in fields])
         for index, field in enumerate(fields):
-            slot = getattr(kind, field.name)
+            slot = getattr(dataclass_of(kind), field.name)
             is_member = type(slot) is _types.MemberDescriptorType
             if not is_member or (<PyMemberDescrObject*>slot).d_member.type != T_OBJECT_EX:
                 raise TypeError(f"{kind.__name__}.{field.name} is not a slot")
@@ -59,6 +59,10 @@ cdef class Maker:
 
 cdef object MISSING = _dataclasses.MISSING
 cdef dict MAKERS = {}
+
+
+cdef object dataclass_of(kind):
+    return kind if "__dataclass_fields__" in vars(kind) else kind.__base__
 
 
 cdef Maker maker_of(kind):

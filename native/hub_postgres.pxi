@@ -128,14 +128,35 @@ def read_tuple(bytes message not None, Py_ssize_t at, list columns not None):
     return data, at
 
 
-cdef bint mark_covers(mark, layout, dict data) except -1:
-    """`pgoutput._Mark.covers`, which is called unless the keys are parsed and are one integer or text."""
-    keys, names = mark._keys, mark._names
-    if keys is not None and len(names) == 1:
-        value = data.get(names[0])
-        if type(value) is int or type(value) is str:
-            return value in keys
-    return mark.covers(layout, data)
+@cython.final
+@cython.internal
+cdef class ChangeEvents:
+    """Makes the events of changes. `event_type` is `Event`, or `PackedEvent` to leave rows packed where it can."""
+
+    cdef Maker decoded, packed
+    cdef Codec codec  # None: no row is packed
+
+    def __cinit__(self, event_type):
+        self.decoded, self.packed = maker_of(dataclass_of(event_type)), maker_of(event_type)
+        self.codec = getattr(event_type, "compiled_codec", None)
+
+    cdef object row_of(self, bytes message, list columns):
+        """The new row of a change, as bytes or as a dict."""
+        data = None if self.codec is None else packed_tuple(self.codec, message, columns)
+        if data is not None:
+            return data
+        cdef dict row = {}
+        take_tuple(message, TUPLE_START, columns, row)
+        return row
+
+    cdef bint is_marked(self, mark, layout, event, data) except -1:
+        """`pgoutput._Mark.covers`, which is called unless the keys are parsed and are one integer or text."""
+        keys, names = mark._keys, mark._names
+        if keys is not None and len(names) == 1:
+            value = key_in(data, self.codec.pack(names[0])) if type(data) is bytes else data.get(names[0])
+            if type(value) is int or type(value) is str:
+                return value in keys
+        return mark.covers(layout, event.data)
 
 
 def simple_change(bytes message not None, dict layouts not None, transaction, event_type):
@@ -143,12 +164,12 @@ def simple_change(bytes message not None, dict layouts not None, transaction, ev
 
     Returns None, and changes nothing, for any other message.
     """
-    return simple_event(message, layouts, transaction, maker_of(event_type))
+    return simple_event(message, layouts, transaction, ChangeEvents(event_type))
 
 
-cdef object simple_event(bytes message, dict layouts, transaction, Maker events):
+cdef object simple_event(bytes message, dict layouts, transaction, ChangeEvents events):
     cdef const unsigned char* content = <const unsigned char*>PyBytes_AS_STRING(message)
-    cdef dict data
+    cdef Maker maker
     if PyBytes_GET_SIZE(message) < TUPLE_START or content[0] not in b"IU" or content[TUPLE_START - 1] != c"N":
         return None
     oid = <object>uint32_at(content + 1)
@@ -158,16 +179,17 @@ cdef object simple_event(bytes message, dict layouts, transaction, Maker events)
     source = layout.source
     if not source.plain:
         return None
-    data = {}
-    take_tuple(message, TUPLE_START, layout.columns, data)
+    data = events.row_of(message, layout.columns)
     version = transaction.version
     current = version >= transaction.version_max
     if not current:
         version += 1
         transaction.version = version
+    maker = events.packed if type(data) is bytes else events.decoded
+    event = maker.make((source.resource, data, False, "", transaction.time, version, current))
     mark = transaction.mark
-    own = mark is not None and mark.table == oid and mark_covers(mark, layout, data)
-    event = events.make((source.resource, data, False, "", transaction.time, version, current, own))
+    if mark is not None and mark.table == oid:
+        event.own = events.is_marked(mark, layout, event, data)
     event.type = "insert" if content[0] == c"I" else "update"
     event.transaction = transaction.id
     return event
@@ -201,7 +223,8 @@ cdef bint feed_boundary(decoder, bytes message, Maker transactions) except -1:
 
 def read_page(read, waits, decoder, confirmed, stored, tuple limits not None, transaction_type, event_type):
     """`pgoutput.reference_read_page`."""
-    cdef Maker event_maker = maker_of(event_type), transactions = maker_of(transaction_type)
+    cdef ChangeEvents event_maker = ChangeEvents(event_type)
+    cdef Maker transactions = maker_of(transaction_type)
     cdef list events = decoder.events
     cdef dict layouts = decoder._layouts
     cdef Py_ssize_t messages_max, events_max, bytes_max, size = 0

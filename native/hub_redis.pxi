@@ -1,7 +1,16 @@
 # Records as a command of Redis. The reference is `store` in crdtsync.hub.connectors.redis.cache.
 
 cdef enum:
+    WRITE_DATA = 2  # its position in `connector.Write`
     COMMAND_GUESS_MAX = 4194304  # bytes that are reserved at once, judging by the first record
+
+
+cdef inline int append_quoted(Buffer* out, const char* text, Py_ssize_t size) except -1:
+    reserve(out, size + 2)
+    put_byte(out, c'"')
+    put_chars(out, text, size)
+    put_byte(out, c'"')
+    return 0
 
 
 cdef int append_json(Buffer* out, object value, object dumps) except -1:
@@ -13,11 +22,7 @@ cdef int append_json(Buffer* out, object value, object dumps) except -1:
     if type(value) is str and PyUnicode_IS_ASCII(value):
         text = PyUnicode_AsUTF8AndSize(value, &size)
         if not needs_escape(text, size, 0):
-            reserve(out, size + 2)
-            put_byte(out, c'"')
-            put_chars(out, text, size)
-            put_byte(out, c'"')
-            return 0
+            return append_quoted(out, text, size)
     elif type(value) is int:
         number = PyLong_AsLongLongAndOverflow(value, &overflow)
         if not overflow:
@@ -54,6 +59,43 @@ cdef bint append_record(Buffer* out, object write, object dumps) except -1:
     return True
 
 
+cdef int append_packed_json(Buffer* out, Row row, Span value, object dumps) except -1:
+    cdef Span text
+    if is_text(value):
+        text = text_in(value)
+        if not needs_escape(<const char*>text.data, text.size, 0):
+            return append_quoted(out, <const char*>text.data, text.size)
+    return append_json(out, row.decoded(value), dumps)
+
+
+cdef bint append_stored_record(Buffer* out, StoredRecord record, object dumps) except -1:
+    """`append_record` for a write that is still packed."""
+    cdef ItemBuilder builder = record.builder
+    cdef Row row = builder.row
+    cdef Py_ssize_t index
+    if not row.read_published(record.packed):
+        return False
+    append_chars(out, b"{", 1)
+    append_json(out, builder.key_column, dumps)
+    append_chars(out, b":", 1)
+    append_json(out, record.key, dumps)
+    for index in range(row.field_count):
+        if builder.is_sent(row.name_of(index)):
+            append_chars(out, b",", 1)
+            append_packed_json(out, row, row.fields[index].name, dumps)
+            append_chars(out, b":", 1)
+            append_packed_json(out, row, row.fields[index].value, dumps)
+    append_chars(out, b"}", 1)
+    return True
+
+
+cdef bint append_write(Buffer* out, object write, object dumps) except -1:
+    data = maker_of(type(write)).get(write, WRITE_DATA) if type(write) in MAKERS else None
+    if type(data) is StoredRecord:
+        return append_stored_record(out, data, dumps)
+    return append_record(out, write, dumps)
+
+
 cdef int append_argument(Buffer* out, const char* text, Py_ssize_t size) except -1:
     append_chars(out, b"$", 1)
     append_digits(out, size)
@@ -76,7 +118,7 @@ def packed_mset(list writes not None, str prefix not None, str suffix not None, 
         append_chars(&out, b"\r\n$4\r\nMSET\r\n", 12)
         for write in writes:
             record.size = 0
-            if not append_record(&record, write, dumps):
+            if not append_write(&record, write, dumps):
                 return None
             name = prefix + write.key + suffix
             text = PyUnicode_AsUTF8AndSize(name, &size)

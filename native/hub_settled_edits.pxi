@@ -14,10 +14,9 @@ cdef class Snapshot:
 
     cdef object key, time, version, received, ref, correlation, transaction, trace
     cdef bint baseline, own
-    cdef dict values  # typed, and with personal data sealed
-    cdef bytes packed  # the same
-    cdef object key_column  # which `values` has too, if they are the event's own data; otherwise None
-    cdef dict clear  # the fields in clear text; None if `values` are
+    cdef bytes packed  # the fields: typed, and with personal data sealed
+    cdef bytes key_column  # its packed name if `packed` has it too, being the event's own data; otherwise None
+    cdef dict clear  # the fields in clear text; None if they are in `packed`
 
 
 @cython.final
@@ -53,7 +52,7 @@ cdef class SettledReader:
         if type(sealed) is not dict:
             return None
         cdef Snapshot snapshot = Snapshot()
-        snapshot.key, snapshot.values, snapshot.packed, snapshot.clear = key, sealed, self.row.codec.pack(sealed), values
+        snapshot.key, snapshot.packed, snapshot.clear = key, self.row.codec.pack(sealed), values
         snapshot.time, snapshot.version, snapshot.correlation = arrival.time, arrival.version, arrival.correlation
         snapshot.received, snapshot.baseline = arrival.origin.received, arrival.origin.baseline
         snapshot.own, snapshot.ref, snapshot.transaction = event.own, event.ref, event.transaction
@@ -68,17 +67,22 @@ cdef class SettledReader:
         return self.update(snapshot) if self.records.load(snapshot.key) else None
 
     cdef bint validates(self, Snapshot snapshot) except -1:
-        return self.is_valid is None or self.is_valid(snapshot.clear or fields_of(snapshot))
+        if self.is_valid is None:
+            return True
+        values = snapshot.clear or self.row.unpack(snapshot.packed)
+        if snapshot.key_column is not None:
+            del values[self.row.unpack(snapshot.key_column)]
+        return self.is_valid(values)
 
     cdef str create(self, Snapshot snapshot):
         cdef Row row = self.row
         cdef Link* link
         if (self.maps is not None and self.maps.get(snapshot.key) != {}) or not self.validates(snapshot):
             return None
-        cdef dict values = fields_of(snapshot)
-        if not values or (self.special and not self.special.isdisjoint(values)):
-            return None
         if not row.begin(snapshot.packed, snapshot.key_column):
+            return None
+        cdef dict values = row.values()
+        if not values or (self.special and not self.special.isdisjoint(values)):
             return None
         link = &row.links[row.add_link(span_of(self.link_name))]
         link.has_created, link.created = True, INITIAL
@@ -89,7 +93,7 @@ cdef class SettledReader:
     cdef str update(self, Snapshot snapshot):
         cdef Row row = self.row
         cdef int link = row.find_link(self.link_name)
-        if link < 0 or not row.give(snapshot.values, snapshot.packed, snapshot.key_column) or not self.is_complete(link):
+        if link < 0 or not row.give(snapshot.packed, snapshot.key_column) or not self.is_complete(link):
             return None
         version = row.decoded(row.links[link].version)
         if not snapshot.version >= version:
@@ -109,7 +113,7 @@ cdef class SettledReader:
         cdef Field* field
         for index in range(self.row.field_count):
             field = &self.row.fields[index]
-            if (field.given_name == NULL) != (field.cells[link].parts & LACKS != 0):
+            if (field.given.size == 0) != (field.cells[link].parts & LACKS != 0):
                 return False
         return True
 
@@ -124,7 +128,7 @@ cdef class SettledReader:
         return False
 
     cdef bint is_changed(self, Field* field, int link) except -1:
-        return field.given_name != NULL and not self.row.same(field.given, self.row.known(field, link))
+        return field.given.size != 0 and not self.row.same(field.given, self.row.known(field, link))
 
     cdef bint note(self, Link* link, Snapshot snapshot) except -1:
         """Note in the link that the snapshot has arrived."""
@@ -194,7 +198,6 @@ cdef class SettledReader:
         """Whether the record is being created nowhere, and no service has edited its map."""
         cdef Row row = self.row
         cdef Py_ssize_t index
-        cdef Field* field
         for index in range(row.link_count):
             if under_way(&row.links[index]):
                 return False
@@ -204,12 +207,7 @@ cdef class SettledReader:
         if stored is None or len(stored) != row.field_count:
             return False
         for index in range(row.field_count):
-            field = &row.fields[index]
-            if field.given_name != NULL and equal_bytes(field.given, field.value):
-                name, value = <object>field.given_name, <object>field.given_value
-            else:
-                name, value = row.name_of(index), row.decoded(field.value)
-            if stored.get(name, stored) != value:
+            if stored.get(row.name_of(index), stored) != row.decoded(row.fields[index].value):
                 return False
         return True
 
@@ -220,7 +218,7 @@ cdef class SettledReader:
         cdef Span before = field.value
         cdef Edit edit
         cdef int other
-        name = <object>field.given_name
+        name = row.name_of(field - row.fields)
         if name in self.special:
             return False
         row.make_explicit(field)
@@ -232,7 +230,7 @@ cdef class SettledReader:
         cell.parts = (cell.parts | EDIT) & ~DIFFERS
         if row.same(before, field.given):
             return True
-        field.value, field.replaced, new[name] = field.given, before, <object>field.given_value
+        field.value, field.replaced, new[name] = field.given, before, row.decoded(field.given)
         for other in range(row.link_count):
             cell = &field.cells[other]
             is_store = equal_bytes(row.links[other].name, span_of(self.store_name))
@@ -301,15 +299,6 @@ cdef class SettledReader:
                 put_span(out, field.name)
                 put_span(out, field.replaced if old else field.value)
         return 0
-
-
-cdef dict fields_of(Snapshot snapshot):
-    """Its values without the key."""
-    cdef dict values = snapshot.values
-    if snapshot.key_column is not None:
-        values = values.copy()
-        del values[snapshot.key_column]
-    return values
 
 
 cdef Edit next_edit(Cell* cell, Span old, Time time) noexcept:

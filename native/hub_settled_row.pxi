@@ -51,11 +51,8 @@ cdef struct Field:
     Span value
     int winner
     Cell cells[LINKS_MAX]
-    # The field in a snapshot or a write. The dict that has it keeps the objects alive.
-    Span given
+    Span given  # the value in a snapshot or a write; it has no size if that lacks the field
     Span replaced  # the value before the snapshot, if that has changed it; otherwise it has no size
-    PyObject* given_name  # NULL if it does not have the field
-    PyObject* given_value
 
 
 cdef struct Link:
@@ -115,8 +112,7 @@ cdef class Row:
         cdef int64_t number
         cdef Time real
         if is_text(value):
-            head = 1 if kind < 0xC0 else 1 + (1 << (kind - 0xD9))
-            return PyUnicode_DecodeUTF8(data + head, value.size - head, NULL)
+            return decoded_text(value)
         if kind == NIL or kind == 0xC2 or kind == 0xC3:
             return None if kind == NIL else kind == 0xC3
         if kind == 0xCB and take_time(&rest, &real):
@@ -140,6 +136,13 @@ cdef class Row:
             name = self.decoded(packed)
             self.names[index] = PyBytes_FromStringAndSize(<const char*>packed.data, packed.size), name
         return name
+
+    cdef dict values(self):
+        cdef dict values = {}
+        cdef Py_ssize_t index
+        for index in range(self.field_count):
+            values[self.name_of(index)] = self.decoded(self.fields[index].value)
+        return values
 
     cdef bint same(self, Span one, Span other) except -1:
         """Whether two values are equal in Python, as 1 and 1.0 are."""
@@ -177,23 +180,23 @@ cdef class Row:
         self.link_count += 1
         return self.link_count - 1
 
-    cdef bint give(self, dict values, bytes packed, left_out) except -1:
-        """Set `given` in the fields that a dict has, apart from the name `left_out`. Returns false if it has others."""
+    cdef bint give(self, bytes packed, bytes left_out) except -1:
+        """Set `given` from a packed dict, apart from the packed name `left_out`. Returns false if it has other fields."""
         cdef Span rest = span_of(packed), name, value
         cdef Py_ssize_t count, index = 0
         cdef Field* field
         self.kept.append(packed)
         if not take_count(&rest, MAP, &count):
             return False
-        for key, item in values.items():
+        for _ in range(count):
             if not (take_value(&rest, &name) and take_value(&rest, &value)):
                 return False
-            if key == left_out:
+            if left_out is not None and equal_bytes(name, span_of(left_out)):
                 continue
             field = self.find_field(name, index)
             if field == NULL:
                 return False
-            field.given, field.given_name, field.given_value = value, <PyObject*>key, <PyObject*>item
+            field.given = value
             index += 1
         return True
 
@@ -255,8 +258,8 @@ cdef class Row:
 
     # -- reading. A row that the table cannot hold is refused, and left to the Python code.
 
-    cdef bint begin(self, bytes packed, left_out) except -1:
-        """Start a record with the values of a packed dict, apart from the name `left_out`, and with no link."""
+    cdef bint begin(self, bytes packed, bytes left_out) except -1:
+        """Start a record with the values of a packed dict, apart from the packed name `left_out`, and with no link."""
         cdef Span rest = span_of(packed)
         cdef Field* field
         del self.kept[:]
@@ -264,7 +267,7 @@ cdef class Row:
         self.version, self.conflicts, self.traces = 0, span_of(EMPTY_MAP), span_of(EMPTY_LIST)
         if not self.read_values(&rest):
             return False
-        field = NULL if left_out is None else self.find_field(self.packed(left_out), 0)
+        field = NULL if left_out is None else self.find_field(span_of(left_out), 0)
         if field != NULL:
             self.field_count -= 1
             memmove(field, field + 1, (self.fields + self.field_count - field) * sizeof(Field))
@@ -318,7 +321,7 @@ cdef class Row:
             self.fields, self.field_room = field, count
         for index in range(count):
             field = &self.fields[index]
-            field.winner, field.given_name, field.replaced.size = ORIGINAL, NULL, 0
+            field.winner, field.given.size, field.replaced.size = ORIGINAL, 0, 0
             if not (take_value(rest, &field.name) and take_value(rest, &field.value)):
                 return False
         self.field_count = count

@@ -155,18 +155,18 @@ cdef class SettledWriter:
         cdef Cell* cell
         cdef Time time
         cdef bint echoed = row.decoded(row.links[link].version) != intent.since
-        if under_way(&row.links[link]) or not row.give(intent.values, row.codec.pack(intent.values), None):
+        if under_way(&row.links[link]) or not row.give(row.codec.pack(intent.values), None):
             return False
         for index in range(row.field_count):
             field = &row.fields[index]
             cell = &field.cells[link]
-            if field.given_name == NULL:
+            if field.given.size == 0:
                 continue
             if field.winner == ORIGINAL or cell.parts & LACKS or not cell.parts & SEEN:
                 return False
             if row.same(row.known(field, link), field.given) != echoed or (echoed and cell.parts & PENDING):
                 return False
-            if not as_time(intent.times[<object>field.given_name], &time):
+            if not as_time(intent.times[row.name_of(index)], &time):
                 return False
             if echoed:
                 cell.seen = time

@@ -36,6 +36,17 @@ cdef inline bint is_text(Span value) noexcept:
     return 0xA0 <= value.data[0] <= 0xBF or 0xD9 <= value.data[0] <= 0xDB
 
 
+cdef inline Span text_in(Span value) noexcept:
+    """The UTF-8 of a packed text."""
+    cdef Py_ssize_t head = 1 if value.data[0] < 0xC0 else 1 + (1 << (value.data[0] - 0xD9))
+    return Span(value.data + head, value.size - head)
+
+
+cdef inline str decoded_text(Span value):
+    cdef Span text = text_in(value)
+    return PyUnicode_DecodeUTF8(<const char*>text.data, text.size, NULL)
+
+
 cdef inline bint skip_bytes(Span* rest, uint64_t size) noexcept:
     if size > <uint64_t>rest.size:
         return False
@@ -127,6 +138,21 @@ cdef inline bint take_integer(Span* rest, int64_t* number) noexcept:
         return False
     number[0] = wide
     return True
+
+
+cdef object key_in(bytes packed, bytes packed_name):
+    """The value under a name in a packed dict, if it is text or an int from 0 to 2**63 - 1. Otherwise None."""
+    cdef Span rest = span_of(packed), name, value
+    cdef Py_ssize_t count
+    cdef int64_t number
+    if not take_count(&rest, MAP, &count):
+        return None
+    while take_value(&rest, &name) and take_value(&rest, &value):
+        if equal_bytes(name, span_of(packed_name)):
+            if is_text(value):
+                return decoded_text(value)
+            return number if take_integer(&value, &number) else None
+    return None
 
 
 cdef inline bint take_time(Span* rest, Time* time) noexcept:

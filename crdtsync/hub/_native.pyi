@@ -97,6 +97,19 @@ class ItemBuilder:
     def whole_records(
         self, keys: Sequence[str], rows: list[bytes | None], flow_id: str, digest: Callable[[bytes], str]
     ) -> list[Item | None]: ...
+    def packed_records(
+        self,
+        keys: Sequence[str],
+        rows: list[bytes | None],
+        flow_id: str,
+        digest: Callable[[bytes], str],
+        write_type: type[Write],
+        item_type: type[Item],
+    ) -> list[Item | None]: ...
+
+@final
+class StoredRecord:
+    def write(self) -> Write: ...
 
 @final
 class Snapshot: ...

@@ -234,6 +234,11 @@ class Connector:
         """Connect, and test permissions and the flows' resources.  Changes nothing.  May raise Unavailable."""
         return []
 
+    @classmethod
+    def takes_packed_writes(cls, flow: Flow) -> bool:
+        """For built-in connectors: whether `write` mostly needs no decoded fields.  See `crdtsync.hub.packed`."""
+        return False
+
     def can(self, method: str) -> bool:
         """Whether this instance supports a method.  Override it where that depends on the settings."""
         return getattr(type(self), method) is not getattr(Connector, method)

@@ -18,6 +18,7 @@ from typing import Any
 
 from crdtsync.hub import codec
 from crdtsync.hub.connector import Connector, Event, Page, Receipt, Result, Write
+from crdtsync.hub.packed import PackedEvent
 
 STATUSES = ("ok", "retry", "rejected", "stale")
 STORABLE = "None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts"
@@ -127,6 +128,8 @@ def _check_events(events: Any, about_list: str, about_item: str) -> None:
     if not _is_list(events):
         raise ConnectorBug(f"{about_list} {_kind(events)}. It must be a list of Event objects, which may be empty.")
     for event in events:
+        if type(event) is PackedEvent:  # a compiled routine has made it, and a look at its data would decode that
+            continue
         if (  # the common case, without a call
             type(event) is Event
             and type(event.data) is dict

@@ -87,6 +87,14 @@ class Item(Struct, gc=False):
     intent: Intent | None = None  # two-way
 
 
+class PackedItem(Item, gc=False):
+    """With a `PackedWrite` of a flow whose columns are its fields."""
+
+    @property
+    def values(self) -> Snapshot:  # type: ignore[misc, override]
+        return self.write.data
+
+
 class Plan(Struct):
     """The items of a batch, or what has to be read from the system before they can be planned."""
 

@@ -1,10 +1,12 @@
 """Builds hub files for the systems in `fakes`, and reads the hub's state."""
 
+import dataclasses
 import time
 
-from crdtsync.hub import state
+from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.logs import cursors
+from crdtsync.hub.packed import PackedEvent
 from crdtsync.hub.runtime import merging
 from tests.system.integration import waiting
 
@@ -19,6 +21,13 @@ def system(name, kind="Log", extra=""):
 
 def flow(name, direction, extra="", entity="item"):
     return f'\n[[flows]]\nsystem = "{name}"\nentity = "{entity}"\ndirection = "{direction}"\n{extra}\n'
+
+
+def packed(event):
+    """A copy of an event in the form that the compiled decoder of PostgreSQL's log makes."""
+    copy = dataclasses.replace(event, data=codec.pack(event.data))
+    copy.__class__ = PackedEvent
+    return copy
 
 
 def ready(running):

@@ -4,6 +4,7 @@ import dataclasses
 from contextlib import contextmanager
 from datetime import UTC
 from decimal import Decimal
+from operator import attrgetter
 
 import pytest
 from hypothesis import given, settings
@@ -22,7 +23,7 @@ from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
-from tests.hub.helpers import flow, system
+from tests.hub.helpers import flow, packed, system
 
 ORIGIN = Origin("stream", 2000.0)
 STORABLE = st.one_of(
@@ -102,8 +103,8 @@ USUAL = st.builds(
 
 @pytest.mark.parametrize("name", FLOWS)
 @settings(max_examples=50)
-@given(first=st.lists(USUAL, min_size=1, max_size=8), odd=EVENTS, last=st.lists(USUAL, max_size=2))
-def test_the_express_shortcut(name, first, odd, last):
+@given(first=st.lists(USUAL, min_size=1, max_size=8), odd=EVENTS, last=st.lists(USUAL, max_size=2), packs=st.booleans())
+def test_the_express_shortcut(name, first, odd, last, packs):
     def effects(express):
         with crdtsync.open(None) as node, pytest.MonkeyPatch.context() as patch:
             patch.setattr("crdtsync.hub.state.unique_id", lambda: "0" * 25)
@@ -111,7 +112,8 @@ def test_the_express_shortcut(name, first, odd, last):
             intake = Intake(pipeline, "a")
             assert intake._express
             intake._express = express and intake._express
-            intake.apply([*sorted(first, key=lambda event: event.version), odd, *last], ORIGIN)
+            usual = [packed(event) if packs and express else event for event in (*first, *last)]
+            intake.apply([*sorted(usual[: len(first)], key=attrgetter("version")), odd, *usual[len(first) :]], ORIGIN)
             changes = [replace(change, version=0, time=0) for change in pipeline.change_log.changes("item")]
             entries = [entry for *_, page in pipeline.event_log.pages() for entry in page]
             return repr((list(node.items("item:")), changes, entries)), pipeline.stats.totals().outcomes

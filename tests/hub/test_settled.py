@@ -33,7 +33,7 @@ from crdtsync.hub.records.settling import essentials
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
 from crdtsync.node import consumers
-from tests.hub.helpers import flow, system
+from tests.hub.helpers import flow, packed, system
 from tests.hub.schedules import Clock
 
 KEYS = "JK"
@@ -147,6 +147,7 @@ class Run:
         events = [
             log.pop(0) for _ in range(min(len(log), 1 + (len(log) > 1 and log[0].data["id"] != log[1].data["id"])))
         ]
+        events = [packed(event) if event.version % 4 else event for event in events]
         self.intakes[name].apply(events, Origin("stream", self.clock.tick()))
 
     def write(self, name):

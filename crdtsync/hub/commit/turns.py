@@ -10,6 +10,7 @@ import threading
 import time
 
 GIVE_WAY_MAX = 0.05  # s
+HEAD_START = 0.003  # s that a connector typically needs to build the request for a batch
 
 
 class WriteTurns:
@@ -33,5 +34,6 @@ class WriteTurns:
         """Wait until the next write of some flow has begun, if one is expected, but no longer than GIVE_WAY_MAX."""
         with self._changed:
             left = max(self._expected.values(), default=0) - time.monotonic()
-            if left > 0:
-                self._changed.wait(left)
+            has_begun = left > 0 and self._changed.wait(left)
+        if has_begun:
+            time.sleep(HEAD_START)

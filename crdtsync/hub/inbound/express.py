@@ -18,6 +18,7 @@ from crdtsync.hub.edits.records import RecordReader
 from crdtsync.hub.edits.stage import Reader
 from crdtsync.hub.inbound.arrivals import CLOCK_AHEAD_MAX
 from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.packed import PackedEvent
 from crdtsync.hub.pages import Origin, Outcome
 from crdtsync.hub.records.work import Work
 
@@ -53,7 +54,7 @@ class Express:
         if not self._flows or origin.kind != "stream" or origin.flow or type(events) is not list:
             return Taken()
         lanes = {flow.resource: compiled.native.Lane(columns) for flow, columns, _ in self._flows}
-        express = compiled.native.Express(codec.COMPILED, Event, lanes, xxhash.xxh3_64_hexdigest)
+        express = compiled.native.Express(codec.COMPILED, PackedEvent, lanes, xxhash.xxh3_64_hexdigest)
         express.find_keys(events, origin.received + CLOCK_AHEAD_MAX)
         used = [(flow, lanes[flow.resource], edits) for flow, _, edits in self._flows if lanes[flow.resource].keys]
         for flow, lane, edits in used:

@@ -10,9 +10,11 @@ from xxhash import xxh3_64_hexdigest
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import compiled_builder, item_for
-from crdtsync.hub.pages import Invalid, Item, Plan
+from crdtsync.hub.packed import PackedWrite
+from crdtsync.hub.pages import Invalid, Item, PackedItem, Plan
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import VERSION_STEP, Published
 from crdtsync.hub.records.stored import read_published
@@ -36,6 +38,7 @@ class OneWay:
             rows.put(state.UNNOTED + flow.name, True)
         self._unnoted = rows.get(state.UNNOTED + flow.name)  # the target may have records that are not remembered
         self._id = state.digest(flow.name)[:8]
+        self._packs = connector_class(pipeline.config.systems[flow.system].type).takes_packed_writes(flow)
 
     # -- plan
 
@@ -44,13 +47,20 @@ class OneWay:
         # Targets that compare versions or ids must not take a forced write for a repeat.
         extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
         rows = self._rows.packed(state.merged_prefix(self._flow.entity), keys)
-        builder = None if force or self._remembers else compiled_builder(self._mapper)
-        built = builder.whole_records(keys, rows, self._id, xxh3_64_hexdigest) if builder else [None] * len(keys)
+        built = [None] * len(keys) if force else self._built(keys, rows)
         items = [
             item or self._planned(key, read_published(row), extra, force)
             for key, row, item in zip(keys, rows, built, strict=True)
         ]
         return Plan([item for item in items if item is not None])
+
+    def _built(self, keys: Sequence[str], rows: list[bytes | None]) -> Sequence[Item | None]:
+        """The items that the compiled routines can build."""
+        if self._remembers or (builder := compiled_builder(self._mapper)) is None:
+            return [None] * len(keys)
+        if self._packs:
+            return builder.packed_records(keys, rows, self._id, xxh3_64_hexdigest, PackedWrite, PackedItem)
+        return builder.whole_records(keys, rows, self._id, xxh3_64_hexdigest)
 
     def _planned(self, key: str, record: Published, extra: int, force: bool) -> Item | None:
         if not record.version:

@@ -9,6 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from crdtsync.hub import codec
+from crdtsync.hub.connector import Event
+from crdtsync.hub.packed import PackedEvent
 from crdtsync.hub.spec import Flow
 from tests import laws
 
@@ -123,6 +126,16 @@ needs_native = pytest.mark.skipif("native" not in laws.implementations(), reason
 def test_compiled_and_reference_decode_alike(messages, identity):
     compiled, reference = (decode(name, [begin(1), *messages], identity) for name in ("native", "pure"))
     assert repr(compiled) == repr(reference)
+
+
+@needs_native
+@settings(max_examples=laws.cases(150), deadline=None)
+@given(ROWS | st.just(ROW))
+def test_a_whole_row_stays_packed_in_the_bytes_of_the_codec(cells):
+    (compiled,), (reference,) = (decode(name, [begin(1), change(b"U", cells)]) for name in ("native", "pure"))
+    assert type(compiled) is (Event if UNCHANGED in cells or not PackedEvent.compiled_codec else PackedEvent)
+    if type(compiled) is PackedEvent:
+        assert vars(Event)["data"].__get__(compiled) == codec.pack(reference.data)
 
 
 @needs_native

@@ -20,6 +20,7 @@ from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.position import Commit
 from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_BITS, NUMBER_MAX, Source, version_at
+from crdtsync.hub.packed import PackedEvent
 
 EPOCH = 946_684_800  # PostgreSQL counts microseconds from 2000
 BEGIN, COMMIT, DELETE, INSERT, MESSAGE, RELATION, TRUNCATE, UPDATE = b"BCDIMRTU"
@@ -167,7 +168,7 @@ class Decoder:
 
     def feed(self, message: bytes) -> None:
         if simple_change is not None and not self.codec:
-            event = simple_change(message, self._layouts, self._transaction, Event)
+            event = simple_change(message, self._layouts, self._transaction, PackedEvent)
             if event is not None:
                 self.events.append(event)
                 return
@@ -315,5 +316,5 @@ def read_page(
 ) -> bool:
     """`reference_read_page`, compiled if the hub's extension is built."""
     if compiled.AVAILABLE and not decoder.codec:
-        return compiled.native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, Event)
+        return compiled.native.read_page(read, waits, decoder, confirmed, stored, limits, _Transaction, PackedEvent)
     return reference_read_page(read, waits, decoder, confirmed, stored, limits)

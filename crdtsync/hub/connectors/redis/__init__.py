@@ -33,6 +33,10 @@ class Redis(Connector):
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:
         return {} if flow.get("direction") == "out" else {"mode": "stream", "backfill": False}
 
+    @classmethod
+    def takes_packed_writes(cls, flow: Flow) -> bool:
+        return flow.options.mode == "invalidate" or (flow.options.mode == "write-through" and cache.uses_mset(flow))
+
     def validate(self) -> list[Problem]:
         return [Problem(message, flow, key) for flow in self.flows for key, message in self._mistakes(flow)]
 

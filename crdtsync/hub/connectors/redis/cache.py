@@ -46,9 +46,13 @@ def store(flow: Flow, writes: Sequence[Write]) -> list[Command]:
     return commands
 
 
+def uses_mset(flow: Flow) -> bool:
+    return flow.options.store_as != "hash" and not flow.options.ttl
+
+
 def packed_store(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
     """The commands of `store`, packed.  A compiled pass packs the MSET, which spares copies of every record."""
-    if compiled.AVAILABLE and flow.options.store_as != "hash" and not flow.options.ttl:
+    if compiled.AVAILABLE and uses_mset(flow):
         live = [write for write in writes if not write.deleted]
         if live and (mset := compiled.native.packed_mset(live, *_around_key(flow), jsontext.dumps)):
             if len(live) == len(writes):

@@ -1,0 +1,77 @@
+"""Events and writes that are not decoded unless somebody reads their fields.
+
+The compiled routines make these, and other compiled routines take them as they are.  That spares a dict and an object
+for each value, which cost more than all the work on them.  Other code need not know: on its first use, such an object
+decodes itself and becomes an ordinary `Event` or `Write`.  Until then its slot `data` holds the packed form.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, SupportsIndex
+
+from crdtsync.hub import codec, compiled
+from crdtsync.hub.connector import Event, Write
+
+WRITE_FIELDS = ("key_data", "data", "changed", "known", "id", "correlation")  # those that a packed write lacks
+
+_packed_data_of = vars(Event)["data"].__get__
+_stored_record_of = vars(Write)["data"].__get__
+
+
+def _decoding(name: str) -> property:
+    """A field that decodes its object before it is read or set."""
+    return property(
+        lambda self: getattr(self.decoded(), name), lambda self, value: setattr(self.decoded(), name, value)
+    )
+
+
+class _Packed:
+    """It is decoded before it is compared, printed or copied."""
+
+    __slots__ = ()
+
+    def decoded(self) -> object:
+        """Turn it into an ordinary object, and return that."""
+        raise NotImplementedError
+
+    def __eq__(self, other: object) -> bool:
+        return self.decoded() == other
+
+    def __repr__(self) -> str:
+        return repr(self.decoded())
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> Any:
+        return self.decoded().__reduce_ex__(protocol)
+
+
+class PackedEvent(_Packed, Event):
+    """It holds the bytes that `codec.pack` makes of its data."""
+
+    __slots__ = ()
+    compiled_codec: ClassVar[Any] = codec.COMPILED if compiled.AVAILABLE else None
+
+    def decoded(self) -> Event:
+        data = codec.unpack(_packed_data_of(self))
+        event: Event = self
+        event.__class__ = Event
+        event.data = data
+        return event
+
+
+class PackedWrite(_Packed, Write):
+    """It holds a `StoredRecord` of native/hub_items.pxi, which has the record's row."""
+
+    __slots__ = ()
+
+    def decoded(self) -> Write:
+        complete = _stored_record_of(self).write()
+        write: Write = self
+        write.__class__ = Write
+        for name in WRITE_FIELDS:
+            setattr(write, name, getattr(complete, name))
+        return write
+
+
+for _kind, _names in ((PackedEvent, ("data",)), (PackedWrite, WRITE_FIELDS)):
+    for _name in _names:
+        setattr(_kind, _name, _decoding(_name))

@@ -1,0 +1,101 @@
+"""Packed events and writes stay packed on the usual way, and are ordinary ones to any code that looks at them."""
+
+import copy
+import dataclasses
+from datetime import UTC, time, timedelta
+from decimal import Decimal
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+import crdtsync
+from crdtsync.hub import compiled, parse
+from crdtsync.hub.connector import Event, Page, Write
+from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.outbound.one_way import OneWay
+from crdtsync.hub.packed import PackedEvent, PackedWrite
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from tests.hub.helpers import flow, packed, system
+
+needs_compiled = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
+
+ORIGIN = Origin("stream", 2000.0)
+SOURCE = system("a") + flow("a", "in")
+CACHE = '[systems.cache]\ntype = "redis"\nurl = "redis://127.0.0.1:1"' + flow("cache", "out", 'mode = "write-through"')
+
+
+def change(version, **data):
+    return Event("", {"id": 1, **data}, time=1000.0 + version, version=version, type="update")
+
+
+def test_a_packed_event_compares_prints_and_copies_as_an_ordinary_one():
+    event = change(1, price=Decimal("1.50"))
+    assert packed(event) == event and event == packed(event) and packed(event) == packed(event)
+    assert packed(event) != change(1, price=2)
+    assert repr(packed(event)) == repr(event)
+    assert copy.deepcopy(packed(event)) == dataclasses.replace(packed(event)) == event
+
+
+def test_changes_to_the_data_of_a_packed_event_count():
+    edited, replaced = packed(change(1, x=1)), packed(change(2, x=1))
+    edited.data["x"], replaced.data = 2, {"id": 2, "x": 3}
+    with crdtsync.open(None) as node:
+        Intake(Pipeline(node, parse("[entities.item]" + SOURCE)), "a").apply([edited, replaced], ORIGIN)
+        assert (node.get("item:1"), node.get("item:2")) == ({"x": 2}, {"x": 3})
+
+
+@needs_compiled
+@pytest.mark.parametrize("fields", ["", "fields = { x = 'lww', y = 'lww' }"])
+def test_only_the_first_event_with_new_columns_is_decoded(fields):
+    events = [packed(change(n, x=n)) for n in (1, 2, 3)] + [packed(change(n, id=2, y="é", x=n)) for n in (4, 5)]
+    with crdtsync.open(None) as node:
+        check_page(Page(events), "stream")
+        Intake(Pipeline(node, parse(f"[entities.item]\n{fields}" + SOURCE)), "a").apply(events, ORIGIN)
+        assert (node.get("item:1"), node.get("item:2")) == ({"x": 3}, {"x": 5, "y": "é"})
+    assert [type(event) is PackedEvent for event in events] == [False, True, True, False, True]
+
+
+@pytest.mark.parametrize(
+    "value", [float("nan"), Decimal("-Infinity"), Decimal("NaN1"), time(1, 2), timedelta(1), [1], {"a": 1}, 2**70]
+)
+@pytest.mark.parametrize("key", [1, -1, "é", None])
+def test_values_and_keys_that_need_a_look_get_it(key, value):
+    def effects(form):
+        with crdtsync.open(None) as node:
+            pipeline = Pipeline(node, parse("[entities.item]" + SOURCE))
+            Intake(pipeline, "a").apply([form(change(1, x=0)), form(change(2, id=key, x=value))], ORIGIN)
+            return repr(list(node.items("item:"))), pipeline.stats.totals().outcomes
+
+    assert effects(packed) == effects(copy.copy)
+
+
+TEXTS = st.text(max_size=5) | st.text("a'\"\\\n\x1f\x7f/é\u2028", max_size=5) | st.just("x" * 700)
+VALUES = st.one_of(
+    TEXTS,
+    st.integers(),
+    st.datetimes(timezones=st.sampled_from([None, UTC])),
+    st.sampled_from([None, True, 1.5, Decimal("1.50"), b"\xff", [1], {"a": b"b"}]),
+)
+
+
+@needs_compiled
+@settings(max_examples=50, deadline=None)
+@given(st.lists(st.dictionaries(st.sampled_from(["x", 'q"', "é"]), VALUES, min_size=1), min_size=1, max_size=3))
+def test_packed_writes_give_redis_the_same_commands(records):
+    cache = pytest.importorskip("crdtsync.hub.connectors.redis.cache")
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse("[entities.item]" + SOURCE + CACHE))
+        route, keys = pipeline.routes["cache.item"], [f'k"{number}' for number in range(len(records))]
+        Intake(pipeline, "a").apply([change(1, id=key, **row) for key, row in zip(keys, records, strict=True)], ORIGIN)
+        items = OneWay(pipeline, route).plan(keys).items
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(compiled, "AVAILABLE", False)
+            expected = OneWay(pipeline, route).plan(keys).items
+            commands = cache.packed_store(route.flow, [item.write for item in expected])
+    assert cache.packed_store(route.flow, [item.write for item in items]) == commands
+    assert {type(item.write) for item in items} == {PackedWrite}
+    assert [(item.values, item.write) for item in items] == [(item.values, item.write) for item in expected]
+    assert {type(item.write) for item in items} == {Write}
