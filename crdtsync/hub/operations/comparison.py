@@ -14,7 +14,7 @@ from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.connector_faults import check_events
 from crdtsync.hub.links.edit import Version
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.operations.listing import KnownRange, Listed, Listing
+from crdtsync.hub.operations.listing import Known, Listed, Listing
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Side
 from crdtsync.hub.records.merged import Merged
@@ -69,11 +69,14 @@ class Comparison:
         side: Side,
         connector: Connector,
         on_step: Callable[[bool], None],
-        ranges: list[KnownRange] | None = None,
+        known: Known | None = None,
     ) -> None:
         self._store, self._side, self._connector, self._on_step = store, side, connector, on_step
-        self._seen = KeySet()
-        self.listing = Listing(store, side, connector, ranges)
+        self._known, self._seen = known or Known(), KeySet()
+        self._skipped: list[Listed] = []  # their keys are not in `_seen` yet
+        self._all_skipped = self._all_agreed = True
+        self.listing = Listing(store, side, connector, known)
+        self._known.agreed_at = None
         self.started = time.time()
         self.read = 0  # records that the system has
         self.keyless = 0  # of them, those without a readable key
@@ -81,14 +84,23 @@ class Comparison:
     def listed(self) -> Iterator[tuple[Listed, list[Mismatch]]]:
         """Each page of the system's records, with those that do not match."""
         for page in self.listing.pages():
-            self._seen.update([*page.skipped, *(key for key, _ in page.records)])
-            self.read += len(page.skipped) + len(page.records) + len(page.keyless)
-            self.keyless += len(page.keyless)
-            mismatches = self.compare(page.records)
-            if page.range is not None:
-                page.range.agreed = not (mismatches or page.keyless)
-            yield page, mismatches
+            if page.range is not None and page.is_skipped:
+                self._skipped.append(page)
+                self.read += page.range.size
+            else:
+                yield page, self._compare_page(page)
             self._on_step(True)
+
+    def _compare_page(self, page: Listed) -> list[Mismatch]:
+        self._seen.update(page.keys)
+        self.read += len(page.records) + len(page.keyless)
+        self.keyless += len(page.keyless)
+        mismatches = self.compare(page.records)
+        has_agreed = not (mismatches or page.keyless)
+        self._all_skipped, self._all_agreed = False, self._all_agreed and has_agreed
+        if page.range is not None:
+            page.range.agreed = has_agreed
+        return mismatches
 
     def compare(self, records: list[tuple[str, Event]]) -> list[Mismatch]:
         """Compare records that were read from the system with the store as it is now."""
@@ -103,6 +115,15 @@ class Comparison:
 
     def absent(self) -> Iterator[list[Mismatch]]:
         """The records that the system should have and has not listed, except those that changed meanwhile."""
+        if not (self._all_skipped and self.listing.is_store_unchanged):
+            yield from self._absent()
+        if self._all_agreed:
+            self._known.agreed_at = self.listing.log_ends
+
+    def _absent(self) -> Iterator[list[Mismatch]]:
+        for page in self._skipped:
+            self._seen.update(page.keys)
+            self._on_step(False)
         for keys in chunks(record_keys(self._store, self._side.flow.entity), KEYS_AT_ONCE):
             if found := self.expected(self._seen.absent(keys)):
                 yield found
@@ -111,11 +132,13 @@ class Comparison:
     def expected(self, keys: list[str]) -> list[Mismatch]:
         """Of records that were not listed, those that the system should have had all through the pass."""
         side, keys = self._side, self._side.existing(self._store, keys)
-        return [
+        missing = [
             Mismatch(key, None, [Difference("missing")], merged, link)
             for key, (merged, link) in zip(keys, side.states(self._store, keys), strict=True)
-            if side.expects(merged, link) and link.synced < self.started
+            if side.expects(merged, link)
         ]
+        self._all_agreed &= not missing
+        return [each for each in missing if each.link.synced < self.started]
 
     def may_be_keyless(self) -> bool:
         """Whether the absent records may be those that were listed without a readable key."""
@@ -133,7 +156,7 @@ class Comparison:
             self._on_step(True)
         gone = {key: each for key, each in vanished.items() if not can_fetch or each.ref is None}
         for page in self.listing.pages() if gone else ():
-            for key in (*page.skipped, *(key for key, _ in page.records)):
+            for key in page.keys:
                 gone.pop(key, None)
             self._on_step(True)
         for keys in chunks(gone, KEYS_AT_ONCE):

@@ -1,7 +1,7 @@
 """Lists a system's records for a comparison, and skips the ranges of keys that cannot differ.
 
 A range cannot differ if it agreed in an earlier listing, and neither the system's checksum of it nor the store's rows
-of its records have changed since.
+of its records have changed since.  While the change log shows that no record has changed, the rows need not be read.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import xxhash
 from crdtsync.hub import state
 from crdtsync.hub.connector import Connector, Event
 from crdtsync.hub.connector_faults import check_events, check_page
+from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.state import State
@@ -41,6 +42,14 @@ class KnownRange:
         return zlib.decompress(self.packed_keys).decode().split("\0") if self.packed_keys else []
 
 
+@dataclass
+class Known:
+    """What earlier comparisons of a flow have learnt."""
+
+    ranges: list[KnownRange] = field(default_factory=list)
+    agreed_at: dict[str, SegmentEnd] | None = None  # the ends of the change log before the last one, if all agreed
+
+
 @dataclass(slots=True)
 class Listed:
     """A page of a listing."""
@@ -48,15 +57,23 @@ class Listed:
     asked: float  # the records are no older than this
     records: list[tuple[str, Event]] = field(default_factory=list)  # with their keys
     keyless: list[str] = field(default_factory=list)  # for each record without a readable key, the reason
-    skipped: list[str] = field(default_factory=list)  # the keys of a range that cannot differ
     range: KnownRange | None = None
+    is_skipped: bool = False  # its range cannot differ, so its records were not read
+
+    @property
+    def keys(self) -> list[str]:
+        return self.range.keys if self.range and self.is_skipped else [key for key, _ in self.records]
 
 
 class Listing:
-    """`ranges` is what earlier listings of the flow have learnt, and is kept up to date.  Without it, all is read."""
+    """It keeps the ranges of `known` up to date.  Without that, everything is read."""
 
-    def __init__(self, store: State, side: Side, connector: Connector, ranges: list[KnownRange] | None) -> None:
-        self._store, self._side, self._connector, self._ranges = store, side, connector, ranges
+    def __init__(self, store: State, side: Side, connector: Connector, known: Known | None) -> None:
+        self._store, self._side, self._connector = store, side, connector
+        self._ranges = known.ranges if known else None
+        self.log_ends = ChangeLog(store).ends(side.flow.entity)
+        # No record has changed since all agreed.  A log that retention has emptied cannot show that.
+        self.is_store_unchanged = known is not None and bool(self.log_ends) and known.agreed_at == self.log_ends
         self.total: int | None = None  # roughly, if the system says
 
     def pages(self) -> Iterator[Listed]:
@@ -83,11 +100,10 @@ class Listing:
         index, after = 0, None
         while index < len(ranges):
             known, asked = ranges[index], time.time()
-            keys = known.keys if known.agreed else []
-            checksum = known.checksum if known.agreed and self._rows_digest(keys) == known.rows_digest else ""
-            found = self._connector.read_range(self._side.flow, after, known.end, checksum)
+            may_skip = known.agreed and (self.is_store_unchanged or self._rows_digest(known.keys) == known.rows_digest)
+            found = self._connector.read_range(self._side.flow, after, known.end, known.checksum if may_skip else "")
             if found.events is None:
-                yield Listed(asked, skipped=keys)
+                yield Listed(asked, range=known, is_skipped=True)
             else:
                 check_events(found.events, "read_range")
                 page = self._keyed(found.events, asked)
@@ -99,7 +115,7 @@ class Listing:
             index, after = index + 1, ranges[index].end
 
     def _known_range(self, page: Listed, end: Any, checksum: str) -> KnownRange:
-        keys = [key for key, _ in page.records]
+        keys = page.keys
         packed_keys = zlib.compress("\0".join(keys).encode(), 1) if keys else b""
         size = len(keys) + len(page.keyless)
         return KnownRange(end, size, checksum, False, packed_keys, self._rows_digest(keys))

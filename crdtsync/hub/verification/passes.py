@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs.verifications import OpenGap, Report
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch, Vanished
-from crdtsync.hub.operations.listing import KnownRange, Listed
+from crdtsync.hub.operations.listing import Known, Listed
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sameness import is_stored_form
 from crdtsync.hub.operations.sides import Side
@@ -30,8 +30,8 @@ CLOCK_SLACK = 5.0  # s by which a system may date the hub's write too early
 class Memory:
     """What the passes over one flow hand on."""
 
-    ranges: list[KnownRange]
-    attempts: Attempts
+    known: Known = field(default_factory=Known)
+    attempts: Attempts = field(default_factory=Attempts)
 
 
 @dataclass
@@ -69,7 +69,7 @@ class Pass:
     ) -> None:
         self._config, self._side, self._flow, self._connector = pipeline.config, side, side.flow, connector
         self._timing, self._attempts, self._after_gap = timing, memory.attempts, gap is not None
-        self._comparison = Comparison(pipeline.state, side, connector, self._rest, memory.ranges)
+        self._comparison = Comparison(pipeline.state, side, connector, self._rest, memory.known)
         self._delivered_at_start = self._delivered_at_step = timing.delivered_until()
         self.repairs = Repairs(pipeline, side, source)
         self.questions = Questions(pipeline.state, side, gap, report)

@@ -42,7 +42,7 @@ class Schedule:
 
     def __init__(self, side: Side, report: Report, every: float, delivery: Delivery | None) -> None:
         self.side, self.flow, self.report, self.every, self.delivery = side, side.flow, report, every, delivery
-        self.memory = Memory([], Attempts())
+        self.memory = Memory()
         self.due = (report.finished or report.since) + every if every else math.inf
         self.confirms = False  # the next pass is to show that repairs have worked
         self.hurries = False  # and they followed a gap
@@ -239,7 +239,7 @@ class Verifier:
             log.warning("%s cannot be verified: %s", schedule.flow.name, message)
         self._store_report(schedule, replace(schedule.report, error=message, request=schedule.request))
         schedule.due = 0
-        schedule.memory = Memory([], Attempts())  # the ranges may no longer fit the table
+        schedule.memory = Memory()  # the ranges may no longer fit the table
         schedule.failures += 1
         longest = RETRY_SECONDS_MAX if self.worker.connector.scans_cheaply else EVERY_OTHERWISE
         schedule.retry_at = time.monotonic() + min(2.0 ** min(schedule.failures - 1, 20), longest)
