@@ -168,6 +168,7 @@ class Write:
     correlation: str = ""
     traceparent: str = ""  # the W3C trace context to send with it; empty unless it is traced
     tracestate: str = ""
+    forced: bool = False  # a repair of a target that is only written: apply it whatever version the target has
 
 
 @dataclass(slots=True)
@@ -195,6 +196,23 @@ class Problem:
     warning: bool = False
 
 
+class Notes:
+    """A few small values that all instances of a system's connector share.  The hub keeps them across restarts.
+
+    A crash can lose the latest.  Outside a hub, each instance has its own.
+    """
+
+    def __init__(self) -> None:
+        self._values: dict[str, Any] = {}
+
+    def get(self, name: str) -> Any:
+        """None if there is no such note."""
+        return self._values.get(name)
+
+    def put(self, name: str, value: Any) -> None:
+        self._values[name] = value
+
+
 class Connector:
     """Base of all connectors.  docs/guide/connectors.md builds one.
 
@@ -220,6 +238,7 @@ class Connector:
         """Must not connect; do that on first use.  Relative paths in the settings start at `folder`."""
         self.system, self.flows, self.folder = system, flows, folder
         self.settings: Any = system.settings
+        self.stored_notes = Notes()  # the hub replaces it once the instance is made
 
     @classmethod
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:

@@ -36,6 +36,7 @@ READINGS = ROOT + "readings/"  # + digest of link: the expression and type of ea
 POLICIES = ROOT + "policies/"  # + entity: a digest of the rules by which its records were merged
 HEARTBEATS = ROOT + "nodes/"  # + node
 POSITIONS = ROOT + "positions/"  # + system/stream or system/poll
+NOTES = ROOT + "notes/"  # + system/digest of a name: what a connector remembers
 BACKFILLS = ROOT + "backfills/"  # + flow
 PAUSED = ROOT + "paused/"  # + flow
 OPEN_CONFLICTS = ROOT + "open/"  # + id

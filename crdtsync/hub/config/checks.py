@@ -5,17 +5,18 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from functools import partial
+from typing import Any
 
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
 from crdtsync.hub import expressions
-from crdtsync.hub.connector import Connector, Problem
+from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.mapping.validation import load_schema, threshold
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
-from crdtsync.hub.state import FORMAT, FORMAT_KEY, POSITIONS, State
+from crdtsync.hub.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
 from crdtsync.hub.tracing.settings import destination
 
 Keys = tuple[str | int, ...]
@@ -31,10 +32,22 @@ def new_connector(config: HubConfig, system: str) -> Connector:
     return connector_class(spec.type)(spec, config.flows_of(system), config.folder)
 
 
+class StoredNotes(Notes):
+    def __init__(self, store: State, system: str) -> None:
+        self._rows, self._prefix = store.rows, f"{NOTES}{system}/"
+
+    def get(self, name: str) -> Any:
+        return self._rows.get(self._prefix + short_digest(name))
+
+    def put(self, name: str, value: Any) -> None:
+        self._rows.put(self._prefix + short_digest(name), value)
+
+
 def connector_with_state(config: HubConfig, system: str, store: State) -> Connector:
     """Like `new_connector`, for reading and writing records."""
     connector = new_connector(config, system)
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
+    connector.stored_notes = StoredNotes(store, system)
     connector.may_roll_back = lambda: store.rows.get(FORMAT_KEY, FORMAT) < 2
     return connector
 

@@ -68,6 +68,7 @@ class OneWay:
         item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
         if item is not None:
             item.write.version += extra
+            item.write.forced = force
             item.write.id = f"{self._id}-{state.short_digest(key)}-{item.write.version:x}"
         return item
 

@@ -7,14 +7,14 @@ import pytest
 
 from crdtsync.hub import config
 from crdtsync.hub.config import checks as config_checks
-from crdtsync.hub.connector import Write
+from crdtsync.hub.connector import Notes, Write
 
 PRODUCTS = "CREATE TABLE products (sku TEXT PRIMARY KEY, name TEXT, price REAL CHECK (price >= 0), extra)"
 
 
 class Database:
     def __init__(self, folder):
-        self.path, self.connectors = folder / "erp.db", []
+        self.path, self.connectors, self.notes = folder / "erp.db", [], Notes()
 
     def run(self, script):
         with closing(sqlite3.connect(self.path)) as db:
@@ -39,6 +39,7 @@ class Database:
             {flow}
         """
         self.connectors.append(config_checks.new_connector(config.parse(text, self.path.with_name("hub.toml")), "erp"))
+        self.connectors[-1].stored_notes = self.notes
         return self.connectors[-1]
 
     def stream(self, position=None, **flow):

@@ -28,7 +28,6 @@ from crdtsync.testing.connectors import SinkContract
 from tests.hub.contract import ENTITY, SECONDS
 from tests.hub.servers import free_port
 from tests.hub.servers.certificate import self_signed
-from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.servers.redis import redis_server  # noqa: F401
 from tests.system.integration.waiting import until
@@ -37,7 +36,7 @@ NUMBERS = itertools.count()
 
 
 @pytest.fixture
-def server(opensearch_server):  # noqa: F811
+def server(opensearch_server):
     return opensearch_server
 
 
@@ -144,7 +143,8 @@ def test_scan_returns_every_document_with_all_digits(server, index):
         write(search, *[put(str(n), price=exact) for n in range(1100)])
         write(search, delete("0", 2))
         pages = list(search.scan(search.flows[0], None))
-    assert [(len(page.events), page.total) for page in pages] == [(1000, 1099), (99, 1099)]
+    assert {page.total for page in pages} == {1099} == {sum(len(page.events) for page in pages)}
+    assert max(len(page.events) for page in pages) <= 1000
     found = {event.ref: event.data for page in pages for event in page.events}
     assert found == {str(n): {"id": str(n), "price": exact} for n in range(1, 1100)}
 

@@ -110,7 +110,8 @@ def test_scan_reads_every_key_of_the_template_and_no_other(server):
     server.client.rpush("p[1]:list", "x")
     with connect(server.url, 'mode = "write-through"\nresource = "p[1]:{key}"') as cache:
         write(cache, *[put(str(n), n=n) for n in range(2500)])
-        assert scanned(cache) == {"broken": {"id": "broken"}} | {str(n): {"id": str(n), "n": n} for n in range(2500)}
+        damaged = {key: {"id": key} for key in ("broken", "list")}
+        assert scanned(cache) == damaged | {str(n): {"id": str(n), "n": n} for n in range(2500)}
 
 
 def test_a_full_server_is_unavailable_and_the_next_write_succeeds(server):

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
-from crdtsync.hub.connectors.redis import cache, streams
+from crdtsync.hub.connectors.redis import cache, losses, streams
 from crdtsync.hub.connectors.redis.client import Client, pack, pairs
 from crdtsync.hub.connectors.redis.settings import RedisOptions, RedisSettings
 from crdtsync.hub.spec import Flow, System
@@ -24,10 +24,12 @@ def _packed_append(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
 class Redis(Connector):
     Settings = RedisSettings
     Options = RedisOptions
+    scans_cheaply = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         self.client = Client(self.settings, folder)
+        self._witnesses: dict[str, losses.Witnesses] = {}
 
     @classmethod
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:
@@ -70,17 +72,31 @@ class Redis(Connector):
         return problems
 
     def can(self, method: str) -> bool:
-        if method == "scan":
+        if method in ("scan", "epoch"):
             return any(flow.options.mode == "write-through" for flow in self.flows)
         return super().can(method)
 
     def stream(self, position: Any) -> Iterator[Page]:
         inbound = [flow for flow in self.flows if flow.inbound]
         group = self.settings.group or f"crdtsync-{self.system.name}"
-        return streams.Reader(self.client, inbound, group, self.settings.claim_after).pages(position is None)
+        return streams.Reader(self.client, inbound, group, self.settings.claim_after).pages(position)
 
     def lists_records(self, flow: Flow) -> bool:
         return bool(flow.options.mode == "write-through")
+
+    def expires(self, flow: Flow) -> bool:
+        return bool(flow.options.ttl) or losses.may_evict(self.client)
+
+    def epoch(self, flow: Flow) -> str:
+        if not self.lists_records(flow):
+            raise NotImplementedError(f'{flow.name} cannot be read back: it does not have mode = "write-through".')
+        lost = 0 if self.expires(flow) else self._witnesses_of(flow).losses()
+        return f"{losses.server_epoch(self.client)}:{lost}"
+
+    def _witnesses_of(self, flow: Flow) -> losses.Witnesses:
+        if flow.name not in self._witnesses:
+            self._witnesses[flow.name] = losses.Witnesses(self.client, flow, self.stored_notes)
+        return self._witnesses[flow.name]
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         if flow.options.mode == "write-through":
@@ -95,6 +111,8 @@ class Redis(Connector):
             return results
         if mode == "stream" and (erased := {write.key.encode() for write in writes if write.erase}):
             streams.erase(self.client, flow.resource, erased)
+        if mode == "write-through" and (deletions := [write for write in writes if write.deleted]):
+            self._witnesses_of(flow).release(deletions)
         commands = _packed_append if mode == "stream" else cache.packed_store
         try:
             packed = commands(flow, writes)

@@ -11,9 +11,9 @@ from typing import Any
 
 from crdtsync.hub import compiled, jsontext
 from crdtsync.hub.connector import Page, Write
-from crdtsync.hub.connectors.documents import stored_event
+from crdtsync.hub.connectors.documents import PageSize, stored_event
 from crdtsync.hub.connectors.messages import record_of
-from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs
+from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs, refused
 from crdtsync.hub.spec import Flow
 
 
@@ -23,9 +23,13 @@ def _around_key(flow: Flow) -> tuple[str, str]:
     return prefix, suffix
 
 
-def remove(flow: Flow, writes: Sequence[Write]) -> Command:
+def names_of(flow: Flow, writes: Sequence[Write]) -> list[str]:
     prefix, suffix = _around_key(flow)
-    return ("UNLINK", *[prefix + write.key + suffix for write in writes])
+    return [prefix + write.key + suffix for write in writes]
+
+
+def remove(flow: Flow, writes: Sequence[Write]) -> Command:
+    return ("UNLINK", *names_of(flow, writes))
 
 
 def store(flow: Flow, writes: Sequence[Write]) -> list[Command]:
@@ -70,19 +74,40 @@ def _hash_fields(record: dict[str, Any]) -> list[str | bytes]:
     return fields
 
 
+def names_after(client: Client, flow: Flow, cursor: int) -> tuple[int, list[bytes]]:
+    """One step of SCAN over the flow's template: the next cursor, which is 0 at the end, and some names."""
+    pattern = "*".join(re.sub(r"[][*?\\]", r"\\\g<0>", part) for part in _around_key(flow))
+    ((after, names),) = client.call(("SCAN", cursor, "MATCH", pattern, "COUNT", PAGE))
+    return int(after), names
+
+
 def scan(client: Client, flow: Flow, cursor: int) -> Iterator[Page]:
-    """All keys that match the flow's template and have its type."""
-    prefix, suffix = _around_key(flow)
-    pattern = "*".join(re.sub(r"[][*?\\]", r"\\\g<0>", part) for part in (prefix, suffix))
-    kind, read = ("hash", "HGETALL") if flow.options.store_as == "hash" else ("string", "GET")
+    """All keys that match the flow's template.  One of another type is a record without fields."""
+    (prefix, suffix), size = _around_key(flow), PageSize()
     while True:
-        ((after, names),) = client.call(("SCAN", cursor, "MATCH", pattern, "COUNT", PAGE, "TYPE", kind))
-        cursor, values = int(after), client.call(*[(read, name) for name in names])
-        keys = [name.decode(errors="replace").removeprefix(prefix).removesuffix(suffix) for name in names]
-        found = [(key, value) for key, value in zip(keys, values, strict=True) if value]  # others expired meanwhile
-        yield Page([stored_event(flow, key, _parsed(value)) for key, value in found], cursor or None)
+        cursor, names = names_after(client, flow, cursor)
+        while True:
+            some, names = names[: size.count], names[size.count :]
+            found = _values(client, flow, some)
+            size.adapt(sum(map(len, value)) if isinstance(value, list) else len(value) for value in found.values())
+            keys = [name.decode(errors="replace").removeprefix(prefix).removesuffix(suffix) for name in found]
+            events = [stored_event(flow, key, _parsed(value)) for key, value in zip(keys, found.values(), strict=True)]
+            yield Page(events, None if names else cursor or None)
+            if not names:
+                break
         if not cursor:
             return
+
+
+def _values(client: Client, flow: Flow, names: list[bytes]) -> dict[bytes, Any]:
+    """By name, without the keys that have gone meanwhile."""
+    read, found = "HGETALL" if flow.options.store_as == "hash" else "GET", {}
+    for name, reply in zip(names, client.attempt(*[(read, name) for name in names]), strict=True):
+        if refused(reply) and not str(reply).startswith("WRONGTYPE"):
+            raise client.failure(reply)
+        if reply not in (None, []):
+            found[name] = b"" if refused(reply) else reply
+    return found
 
 
 def _parsed(value: bytes | list[bytes]) -> Any:

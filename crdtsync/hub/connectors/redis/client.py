@@ -33,16 +33,36 @@ def pairs(flat: list[Any]) -> dict[str, Any]:
     return {name.decode(errors="replace"): value for name, value in zip(flat[::2], flat[1::2], strict=True)}
 
 
+def refused(reply: Any) -> bool:
+    return isinstance(reply, redis.ResponseError)
+
+
 class Client:
     """Connects on first use.  Every failure is raised as Unavailable."""
 
     def __init__(self, settings: RedisSettings, folder: Path) -> None:
         self.settings, self.folder = settings, folder
         self.connection: Any = None
+        self._denied: set[str] = set()  # sections of INFO; each attempt would be an entry in the server's ACL log
 
     def call(self, *commands: Command) -> list[Any]:
         """The replies to commands that are sent together."""
         return self._exchange([pack(command) for command in commands]) if commands else []
+
+    def attempt(self, *commands: Command) -> list[Any]:
+        """Like `call`, but the reply to a command that the server refuses is its error, which `refused` tells."""
+        return self._exchange([pack(command) for command in commands], returns_errors=True) if commands else []
+
+    def info(self, section: str) -> dict[str, str]:
+        """A section of INFO.  It is empty where an ACL or a managed service denies it."""
+        if section in self._denied:
+            return {}
+        (reply,) = self.attempt(("INFO", section))
+        if refused(reply):
+            self._denied.add(section)
+            return {}
+        lines = (line.partition(":") for line in reply.decode(errors="replace").splitlines())
+        return {name: value for name, colon, value in lines if colon}
 
     def transaction(self, packed: list[bytes]) -> list[Any]:
         """The replies to packed commands, with no other client's command between them."""
@@ -51,16 +71,23 @@ class Client:
         replies: list[Any] = self._exchange([pack(("MULTI",)), *packed, pack(("EXEC",))])[-1]
         for reply in replies:
             if isinstance(reply, redis.RedisError):
-                raise self._failure(reply)
+                raise self.failure(reply)
         return replies
 
-    def _exchange(self, packed: list[bytes]) -> list[Any]:
+    def _exchange(self, packed: list[bytes], *, returns_errors: bool = False) -> list[Any]:
         try:
             self.connection = self.connection or self._connect()
             self.connection.send_packed_command([b"".join(packed)])
-            return [self.connection.read_response() for _ in packed]
+            read = self._reply_or_error if returns_errors else self.connection.read_response
+            return [read() for _ in packed]
         except redis.RedisError as error:
-            raise self._failure(error) from None
+            raise self.failure(error) from None
+
+    def _reply_or_error(self) -> Any:
+        try:
+            return self.connection.read_response()
+        except redis.ResponseError as error:
+            return error
 
     def _connect(self) -> Any:
         settings = self.settings
@@ -70,7 +97,7 @@ class Client:
             more["ssl_ca_certs"] = str(self.folder / settings.ca_file) if settings.ca_file else None
         return redis.ConnectionPool.from_url(settings.url, protocol=2, **more).make_connection()
 
-    def _failure(self, error: redis.RedisError) -> Unavailable:
+    def failure(self, error: redis.RedisError) -> Unavailable:
         self.close()  # replies may be unread
         advice = next((text for kind, text in ADVICE if isinstance(error, kind)), "")
         message = f"Redis at {without_secrets(self.settings.url)} failed: {str(error).rstrip('.')}. {advice}"

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Any
 
-from crdtsync.hub.connector import IDLE_SECONDS, Event, Page, Write
+from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs
 from crdtsync.hub.spec import Flow
@@ -17,6 +17,7 @@ from crdtsync.hub.tracing import context
 KEY_FIELD = "key"
 CONSUMER = "hub"  # the same on every node, so that a node that takes over inherits the pending entries
 TRIMMED = "trimmed or deleted before the hub stored {}. Send again what is missing, and keep the stream longer."
+UNREAD = "Entries that the hub had not read are lost. Send again what is missing."
 
 Entries = dict[str, list[Any]]  # stream -> [id, fields] for each entry; no fields if it is gone
 
@@ -49,32 +50,54 @@ def _order(id: bytes) -> tuple[int, int]:
 
 
 class Reader:
-    """Reads the streams of some flows as a member of a consumer group."""
+    """Reads the streams of some flows as a member of a consumer group.
+
+    The group keeps the hub's place.  The position has the id of the last stored entry of each stream, which shows that
+    a group has vanished or gone back.  Release 0.2 stored only a word.
+    """
 
     def __init__(self, client: Client, flows: Sequence[Flow], group: str, claim_after: float) -> None:
         self.client, self.group, self.claim_after = client, group, claim_after
         self.streams = {flow.resource: flow.options for flow in flows}
+        self._stored: dict[str, bytes] = {}
+        self._unread: dict[str, int] = {}  # as far as Redis has told
 
-    def pages(self, first_start: bool) -> Iterator[Page]:
+    def pages(self, position: Any) -> Iterator[Page]:
+        if isinstance(position, dict):
+            self._stored = {stream: id for stream, id in position.items() if stream in self.streams}
         for stream, options in self.streams.items():
-            # A group that has vanished since the first start resumes at the beginning: repeats are harmless.
-            self._join(stream, "$" if first_start and options.start == "latest" else "0")
-        yield Page(position="started")
+            yield from self._join(stream, "$" if position is None and options.start == "latest" else "0")
+        yield Page(position=dict(self._stored))
         while pending := self._read("0"):
             yield from self._deliver(pending)
         claimed = -math.inf
         while True:
             for stream in self.streams:
-                yield from self._report_unread(stream)
+                yield from self._report_losses(stream)
             if time.monotonic() - claimed >= self.claim_after / 2:
                 claimed = time.monotonic()
                 yield from self._claim()
-            yield from self._deliver(self._read(">"))
+            found = self._read(">")
+            yield from self._deliver(found, self._backlog(found))
 
-    def _join(self, stream: str, start: str) -> None:
-        if not self.client.call(("EXISTS", stream))[0] or self._state(stream)[1] is None:
-            self.client.call(("XGROUP", "CREATE", stream, self.group, start, "MKSTREAM"))
-            list(self._report_unread(stream))  # a new group has missed nothing; this sets its count
+    def _join(self, stream: str, start: str | bytes) -> Iterator[Page]:
+        """Create the group if it is absent.  A gap comes first, because a crash after that would hide it."""
+        if self.client.call(("EXISTS", stream))[0] and (group := self._state(stream)[1]) is not None:
+            self._stored.setdefault(stream, group["last-delivered-id"])
+            return
+        if stream in self._stored and self._has_last_stored(stream):
+            start = self._stored[stream]
+        elif stream in self._stored:
+            yield Page(gaps=[Gap(f"The stream {stream} or its group was deleted. {UNREAD}", resource=stream)])
+        self.client.call(("XGROUP", "CREATE", stream, self.group, start, "MKSTREAM"))
+        info, group = self._state(stream)
+        if group is not None:
+            self._stored[stream] = group["last-delivered-id"]
+            list(self._report_trimmed(stream, info, group))  # a new group has missed nothing; this sets its count
+
+    def _has_last_stored(self, stream: str) -> bool:
+        id = self._stored[stream]
+        return bool(self.client.call(("XRANGE", stream, id, id))[0])
 
     def _state(self, stream: str) -> tuple[dict[str, Any], dict[str, Any] | None]:
         """What XINFO says about a stream, and about our group if it exists."""
@@ -99,10 +122,21 @@ class Reader:
                 if found := [*filter(None, entries), *[[id, None] for ids in gone for id in ids]]:
                     yield from self._deliver({stream: found})
 
-    def _report_unread(self, stream: str) -> Iterator[Page]:
-        """Report entries that were trimmed before the group read them.  Redis counts them from version 7."""
+    def _report_losses(self, stream: str) -> Iterator[Page]:
         info, group = self._state(stream)
-        if group is None or "entries-added" not in info:
+        if group is None:  # the next read fails, and the group is created again
+            return
+        self._unread[stream], last = group.get("lag") or 0, group["last-delivered-id"]
+        # An operator may have set the group back, to have entries read again.  Then the stream has not gone back.
+        if _order(last) < _order(self._stored[stream]) and not self._has_last_stored(stream):
+            self._stored[stream] = last
+            gap = Gap(f"The stream {stream} has gone back to an earlier state. {UNREAD}", resource=stream)
+            yield Page(position=dict(self._stored), gaps=[gap])
+        yield from self._report_trimmed(stream, info, group)
+
+    def _report_trimmed(self, stream: str, info: dict[str, Any], group: dict[str, Any]) -> Iterator[Page]:
+        """Report entries that were trimmed before the group read them.  Redis counts them from version 7."""
+        if "entries-added" not in info:
             return
         last, read = group["last-delivered-id"], group["entries-read"]
         behind_all = not info["first-entry"] or _order(last) < _order(info["first-entry"][0])
@@ -114,15 +148,31 @@ class Reader:
             return
         if read is not None and passed > read:
             reason = f"{passed - read} entries were {TRIMMED.format('them')}"
-            yield Page([Event(stream, {"after": last.decode(), "count": passed - read}, error=reason)])
+            notice = Event(stream, {"after": last.decode(), "count": passed - read}, error=reason)
+            yield Page([notice], gaps=[Gap(f"In the stream {stream}, {reason}", resource=stream)])
         if read != passed:
             self.client.call(("XGROUP", "SETID", stream, self.group, last, "ENTRIESREAD", passed))
 
-    def _deliver(self, found: Entries) -> Iterator[Page]:
+    def _backlog(self, found: Entries) -> Backlog:
+        """A read that is not full has reached the end of its stream."""
+        full = {stream: entries for stream, entries in found.items() if len(entries) >= PAGE}
+        size = sum(max(self._unread.get(stream, 0) - len(entries), 1) for stream, entries in full.items())
+        reached = min((_order(entries[-1][0])[0] for entries in full.values()), default=0)  # in milliseconds
+        seconds = max(time.time() - reached / 1000, 0) if reached >= messages.MILLISECONDS_FROM else None
+        return Backlog(size, "entries", seconds)
+
+    def _deliver(self, found: Entries, backlog: Backlog | None = None) -> Iterator[Page]:
         events = [
             event for stream, entries in found.items() for entry in entries for event in self._events(stream, *entry)
         ]
-        yield Page(events)
+        gaps = []
+        for stream, entries in found.items():
+            self._stored[stream] = max(self._stored[stream], *(id for id, _ in entries), key=_order)
+            if gone := sum(fields is None for _, fields in entries):
+                gaps.append(
+                    Gap(f"In the stream {stream}, {gone} entries were {TRIMMED.format('them')}", "lost", stream)
+                )
+        yield Page(events, dict(self._stored), gaps=gaps, backlog=backlog)
         self.client.call(
             *[("XACK", stream, self.group, *[id for id, _ in entries]) for stream, entries in found.items()]
         )

@@ -41,8 +41,11 @@ class SQLite(Connector):
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         self._database = Database(folder, self.settings.path, self.settings.timeout)
-        self._stamps = WriteStamps(self._database.path, system.name)
         self._inbound = [flow for flow in flows if flow.inbound]
+
+    @property
+    def _stamps(self) -> WriteStamps:
+        return WriteStamps(self.stored_notes, self.system.name)
 
     def validate(self) -> list[Problem]:
         return [problem for flow in self.flows for problem in sql.flow_problems(flow)]
@@ -82,16 +85,16 @@ class SQLite(Connector):
             with self._versioned(flow, self._database.writing) as changes:
                 writer = Writer(changes, flow)
                 results = writer.write(writes)
-                if not self._is_read(flow):
-                    self._stamps.stamp(changes.db)
+                stamp = None if self._is_read(flow) else self._stamps.stamp(changes.db)
                 writer.commit()
-                self._stamps.confirm()
-                return results
         except Refused as error:
             if len(writes) == 1:
                 return [Result("rejected", str(error))]
             half = len(writes) // 2
             return self.write(flow, writes[:half]) + self.write(flow, writes[half:])
+        if stamp is not None:
+            self._stamps.confirm(stamp)
+        return results
 
     def _is_read(self, flow: Flow) -> bool:
         return any(other.resource == flow.resource for other in self._inbound)
