@@ -52,7 +52,7 @@ def why(store: State, name: str) -> Row:
     return {
         "entity": entity, "key": key, "state": "erased" if merged.erased else "exists" if merged.exists else "deleted",
         "source": source, "time": instant(time), "changed": instant(merged.time), "correlation": merged.correlation,
-        "fields": fields, "systems": list(views.sync_state(store, entity=entity, key=key)),
+        "version": merged.version, "fields": fields, "systems": list(views.sync_state(store, entity=entity, key=key)),
     }  # fmt: skip
 
 

@@ -142,10 +142,10 @@ export function action(work) {
   };
 }
 
-/** Resolves to whether the user agreed. */
-export function confirm(title, text, verb) {
+/** Resolves to whether the user agreed. `details` are shown below the text. */
+export function confirm(title, text, verb, details) {
   const close = (answer) => () => dialog.close(answer);
-  const dialog = h("dialog", { "aria-label": title }, h("h2", title), h("p.muted", text),
+  const dialog = h("dialog", { "aria-label": title }, h("h2", title), h("p.muted", text), details,
     h("div.tools", h("button", { onclick: close("") }, "Cancel"), h("button.primary", { onclick: close("yes") }, verb)));
   document.body.append(dialog);
   dialog.showModal();

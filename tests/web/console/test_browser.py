@@ -145,6 +145,26 @@ def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, wo
     assert tab.page.locator("main tbody tr").count() == 1
 
 
+def test_a_change_in_a_records_timeline_is_undone_by_an_operator_only(tab, world, url):
+    world.add("U")
+    world.systems["erp"].put("U", name="Oops")
+    until(lambda: world.systems["shop"].get("U", "title") == "Oops")
+    tab.log_in(f"{url}/#/keys/product:U", token_for(world.node, "uma", "hub-viewer"))
+    tab.see("Kettle", "Oops", within=".timeline .update")
+    assert not tab.page.locator(".timeline button").count()
+    guard_of(world.node).registry.grant("uma", ["hub-operator"])
+    tab.click("Undo change", "button")
+    tab.see("Oops→Kettle", within="dialog")
+    tab.page.get_by_label("Reason").fill(HOSTILE)
+    tab.click("Undo", "button", within="dialog")
+    until(lambda: world.systems["erp"].get("U", "name") == world.systems["shop"].get("U", "title") == "Kettle")
+    tab.see(f"By uma: {HOSTILE}", within=".timeline .undo")
+    tab.see("The change is undone", within="#toasts")
+    tab.click("Undo change", "button", within=".timeline .update")
+    tab.see("title is left alone: already undone", within="#toasts")
+    assert not tab.page.locator("main img, main script").count()
+
+
 @pytest.mark.long
 def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
     place = f"{url}/#/dead-letters/{world.refused('R')['id']}"

@@ -1,4 +1,4 @@
-// The key browser. For a record of the hub it explains why each field has its value.
+// The key browser. For a record of the hub it explains why each field has its value, and shows its history.
 
 import { get, optional } from "../api.js";
 import { h } from "../dom.js";
@@ -7,6 +7,7 @@ import { href } from "../router.js";
 import {
   ago, back, badge, card, correlationLink, empty, facts, field, filters, heading, json, pager, select, table, value,
 } from "../ui.js";
+import { timeline } from "./timeline.js";
 
 const PAGE = 50;
 const PREVIEW_FIELDS = 5;
@@ -15,11 +16,11 @@ const TAGS = ["$decimal", "$datetime", "$date", "$time", "$uuid", "$set"];
 const INTERNAL = "~";
 const SEALED = "pii:1:"; // how the hub's encrypted personal data starts
 
-export async function keys({ id, query, hub }) {
+export async function keys({ id, query, hub, may }) {
   const { buckets } = await get("buckets");
   const names = buckets.filter((name) => !name.startsWith(INTERNAL));
   const bucket = query.bucket || hub?.bucket || (names.includes("default") ? "default" : names[0]) || "default";
-  return id ? detail(id, bucket, hub?.bucket === bucket) : list(query, bucket, names);
+  return id ? detail(id, { ...query, bucket }, hub?.bucket === bucket, may("hub.operate")) : list(query, bucket, names);
 }
 
 async function list({ prefix = "", cursor }, bucket, names) {
@@ -60,10 +61,11 @@ function preview(row) {
     fields.length > PREVIEW_FIELDS && h("span.muted", `and ${fields.length - PREVIEW_FIELDS} more`));
 }
 
-async function detail(key, bucket, inHub) {
+async function detail(key, query, inHub, mayUndo) {
+  const { bucket } = query;
   const why = inHub && key.includes(":") && (await optional(get(`hub/why/${encodeURIComponent(key)}`, { bucket })));
   const top = back("Keys", href("keys", "", { bucket }));
-  if (why && `${why.entity}:${why.key}` === key) return [top, record(key, why, bucket)];
+  if (why && `${why.entity}:${why.key}` === key) return [top, record(key, why, bucket), await timeline(key, why.version, query, mayUndo)];
   const object = await get(`keys/${encodeURIComponent(key)}`, { bucket });
   return [
     top,

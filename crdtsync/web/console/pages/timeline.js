@@ -1,0 +1,85 @@
+// The timeline on a record's page: its changes from the change log, each with a button that undoes it.
+
+import { get, post } from "../api.js";
+import { h } from "../dom.js";
+import { count, number, timestamp } from "../format.js";
+import { action, badge, card, confirm, correlationLink, notice, pager, toast, value } from "../ui.js";
+
+const PAGE = 20;
+const FIELDS_SHOWN = 12;
+const CHARACTERS_SHOWN = 200;
+const KINDS = { create: "created", update: "edited", delete: "deleted", erase: "erased" };
+
+// Reading a history scans the change log, so it is repeated only when the record has a new version.
+let cached = { id: null, page: null };
+
+export async function timeline(key, version, { bucket, cursor }, mayUndo) {
+  const id = JSON.stringify([key, version, bucket, cursor]);
+  const page = cached.id === id ? cached.page : await get("hub/history", { key, bucket, cursor, limit: PAGE });
+  cached = { id, page };
+  const end = page.complete_since
+    ? `The change log reaches back only to ${timestamp(page.complete_since)} UTC.`
+    : !page.items.length && "The change log has no change of this record.";
+  return [
+    card("History", [
+      page.items.length > 0 && h("ol.timeline", page.items.map((change) => entry(change, bucket, mayUndo))),
+      !page.cursor && end && h("p.muted.padded", end),
+    ], h("span.muted", `${count(page.total, "change")}, times in UTC`)),
+    pager(page.cursor),
+  ];
+}
+
+function entry(change, bucket, mayUndo) {
+  const { id, kind, system, time, fields, amount, by, reason } = change;
+  const more = (fields?.length ?? 0) - FIELDS_SHOWN;
+  const undoable = mayUndo && fields?.length > 0;
+  return h("li", { "data-key": id, class: system === "undo" ? "undo" : kind },
+    h("div.when", h("time", time ? timestamp(time) : ""), h("strong", system),
+      badge(amount == null ? (KINDS[kind] ?? kind) : `${kind} ${signed(amount)}`, "")),
+    h("div.what",
+      fields ? fields.slice(0, FIELDS_SHOWN).map((field) => difference(field, kind)) : kind !== "erase" && h("p.muted", "Its values are not kept."),
+      more > 0 && h("p.muted", `And ${count(more, "more field")}.`),
+      by && h("p.muted", `By ${by}`, reason && `: ${reason}`),
+      h("p.muted.source", change.transaction && `Transaction ${change.transaction} · `,
+        system === "undo" ? h("span.mono", change.correlation) : correlationLink(change.correlation, bucket))),
+    undoable && h("button.small", { onclick: action(() => undo(id, bucket)), "aria-label": `Undo change ${id}` }, "Undo"));
+}
+
+function signed(amount) {
+  return `${amount > 0 ? "+" : ""}${number(amount)}`;
+}
+
+function short(content) {
+  const text = typeof content === "string" ? content : JSON.stringify(content);
+  return value(text.length > CHARACTERS_SHOWN ? `${text.slice(0, CHARACTERS_SHOWN)}…` : content);
+}
+
+function difference({ field, old, new: next }, kind) {
+  return h("p.difference", h("span.label", field),
+    kind !== "create" && h("del", short(old)), !["create", "delete"].includes(kind) && "→", kind !== "delete" && h("ins", short(next)));
+}
+
+function step(line) {
+  if (line.action === "revert") return difference(line, "update");
+  if (line.action === "move") return h("p.difference", h("span.label", line.field), `a movement of ${signed(line.amount)}`);
+  return line.action === "restore" ? h("p", "The record is restored.") : notice("bad", "The record is deleted in every system.");
+}
+
+function leftAlone({ field, reason }) {
+  return `${field || "The record"} is left alone: ${reason}.`;
+}
+
+async function undo(change, bucket) {
+  const plan = await get("hub/undo", { change, bucket });
+  const warnings = [...plan.left_alone.map(leftAlone), ...plan.notes];
+  if (!plan.steps.length) return toast("warn", ["There is nothing to undo.", ...warnings].join(" "));
+  const reason = h("input", { name: "reason", maxlength: 2000, placeholder: "Optional", autocomplete: "off" });
+  const details = h("div.plan", plan.steps.map(step), warnings.length > 0 && notice("warn", warnings.map((text) => h("p", text))),
+    h("label.field", h("span.label", "Reason"), reason));
+  if (!(await confirm("Undo this change?", "The hub does this in every system that it writes to:", "Undo", details))) return;
+  const { plan: last, undo: outcome } = await post("hub/undo", { change, reason: reason.value }, { bucket });
+  if (outcome?.status === "queued") return toast("warn", "The undo is stored. The hub has not carried it out yet.");
+  const since = [...last.left_alone, ...(outcome?.left_alone ?? [])].map(leftAlone).filter((text) => !warnings.includes(text));
+  if (outcome && !since.length) return toast("good", "The change is undone.");
+  toast("warn", ["The record has changed meanwhile.", ...since].join(" "));
+}
