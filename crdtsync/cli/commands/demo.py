@@ -65,7 +65,8 @@ def shop(
 
     Published grocery sales are replayed through stand-ins for Shopify and WooCommerce and two tills. The hub is
     killed, a till goes offline, a shop is down, webhooks are lost, and prices are edited in three places at once.
-    At the end each system is compared with values computed from the file. Exit status 1 on any difference.
+    Then a bad script zeroes the prices, and `hub undo` restores them. At the end each system is compared with values
+    computed from the file. Exit status 1 on any difference.
 
     The demo prints the address of the hub's web console.
     """

@@ -94,6 +94,9 @@ def test_a_small_slice(data, tmp_path):
         "bad event",
         "three places",
         "console: http://",
+        "have the zeros",
+        "crdtsync hub undo --system erp",
+        "have their prices back",
     ):
         assert words in output
     assert (tmp_path / "kept" / "hub.toml").exists()

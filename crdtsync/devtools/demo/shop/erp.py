@@ -42,6 +42,10 @@ class Erp:
             statement = f"UPDATE {self.table} SET list_price = {self.mark} WHERE sku = {self.mark}"
             self.db.cursor().execute(statement, (str(price), sku))
 
+    def zero_prices(self, up_to: int) -> None:
+        with self.db:
+            self.db.cursor().execute(f"UPDATE {self.table} SET list_price = 0 WHERE list_price <= {up_to}")
+
     def require_unique_names(self, prefix: str, required: bool) -> None:
         """Add or lift a rule that products whose SKU starts with `prefix` have different names."""
         index = f"{self.table}_unique_name"

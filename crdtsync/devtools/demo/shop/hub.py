@@ -21,7 +21,7 @@ listen = "{listen}"
 
 [entities.product.fields]
 title = "manual"
-price = {{ merge = "rank", order = ["erp", "shopify", "woo"], type = "decimal", review_above = 50, priority = 1 }}
+price = {{ merge = "rank", order = ["erp", "shopify", "woo"], type = "decimal", review_above = {review}, priority = 1 }}
 stock = {{ merge = "ledger", min = 0 }}
 
 {systems}
@@ -48,7 +48,9 @@ resource = "orders"
 movements = "stock"
 """
 SHOPS = ("shopify", "woo")
+REVIEW_ABOVE = 50  # a larger change of a price waits for a person
 START_SECONDS = 120
+STILL_QUEUED = 3  # the exit code of a command whose request the hub has not finished
 KEPT = ("CRDTSYNC_KERNELS", "CRDTSYNC_PURE")
 
 
@@ -63,7 +65,7 @@ class HubProcess:
             name: value for name, value in environment().items() if not name.startswith("CRDTSYNC_") or name in KEPT
         }
         tables = "\n".join(self._table(name, settings) for name, settings in systems.items())
-        text = HUB_FILE.format(listen=self.webhooks, systems=tables, table=table)
+        text = HUB_FILE.format(listen=self.webhooks, systems=tables, table=table, review=REVIEW_ABOVE)
         (folder / "hub.toml").write_text(text + "".join(SHOP_FLOWS.format(shop=shop) for shop in SHOPS))
 
     def _table(self, name: str, settings: Mapping[str, Any]) -> str:
@@ -89,6 +91,20 @@ class HubProcess:
             if time.monotonic() > deadline:
                 raise self._fault(f"The hub did not start within {START_SECONDS} seconds.")
             time.sleep(0.1)
+
+    def command(self, *arguments: str) -> list[str]:
+        """Run `crdtsync hub ...` as an operator would.  Returns its output, or raises EnvironmentFault."""
+        done = subprocess.run(
+            [sys.executable, "-m", "crdtsync", "hub", *arguments, "--node", self.programs],
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        if done.returncode not in (0, STILL_QUEUED):
+            raise self._fault(f"`crdtsync hub {arguments[0]}` failed: {done.stderr.strip()}")
+        return done.stdout.splitlines()
 
     def _listening(self) -> bool:
         host, _, port = self.webhooks.rpartition(":")

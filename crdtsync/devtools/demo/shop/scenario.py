@@ -1,4 +1,4 @@
-"""What happens in the demo: the catalogue spreads, the sales are replayed, things fail, and the systems settle."""
+"""What happens in the demo: the catalogue spreads, the sales are replayed, things fail, and a mistake is undone."""
 
 from __future__ import annotations
 
@@ -6,15 +6,17 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 
 from rich.progress import Progress
 
 from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.demo.shop.erp import Erp
 from crdtsync.devtools.demo.shop.groceries import Basket, Groceries, Product
-from crdtsync.devtools.demo.shop.hub import HubProcess
+from crdtsync.devtools.demo.shop.hub import REVIEW_ABOVE, HubProcess
 from crdtsync.devtools.demo.shop.report import Products, differences, stock_gap
 from crdtsync.devtools.demo.shop.till import Till
+from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.state import DEAD_LETTERS, State
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.webhooks import post
@@ -60,6 +62,28 @@ class Scenario:
             name: number + self.woo.webhooks.counts[name] for name, number in self.shopify.webhooks.counts.items()
         }
         self.say("Webhooks: {delivered:,} delivered, {duplicated:,} duplicated, {lost:,} lost.".format(**counts))
+        return self.spoil_and_undo() if equal else systems
+
+    def spoil_and_undo(self) -> dict[str, Products]:
+        """Returns what each system has after the undo, or before it if the zeros did not reach them all."""
+        good = self.groceries.expected()
+        zeroed = {
+            sku: one._replace(price=Decimal(0)) for sku, one in good.items() if 0 < (one.price or 0) <= REVIEW_ABOVE
+        }
+        since = str(instant(time.time() - 1))  # the ERP has been quiet for longer than that
+        self.erp.zero_prices(up_to=REVIEW_ABOVE)
+        self.say(f"A bad script sets {len(zeroed):,} prices in the ERP to 0.")
+        systems, equal = self.wait_for("Zeroing", good | zeroed, hold=0)
+        if not equal:
+            self.say("The zeros did not reach every system.")
+            return systems
+        self.say("All five systems have the zeros now.")
+        arguments = ("undo", "--system", "erp", "--since", since, "--yes")
+        self.say(f"crdtsync hub {' '.join(arguments)}")
+        for line in filter(None, self.hub.command(*arguments, "--limit", "2")):
+            self.say(f"  {line}")
+        systems, equal = self.wait_for("Undoing", good, hold=POLL_SECONDS + 1)
+        self.say("All five systems have their prices back." if equal else "The undo did not restore every price.")
         return systems
 
     def replay(self) -> None:
