@@ -288,6 +288,42 @@ groups:
           action: "See whether it is paused or failing. Raise this threshold for flows with a longer schedule."
           runbook: docs/guide/runbooks.md#crdtsynchubflowstale
 
+      - alert: CrdtsyncHubDecisionWaits
+        expr: max by (namespace, flow) (crdtsync_hub_verification_state{state="decision"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Many records of {{ $labels.flow }} are gone or have gone back, and a person has to decide."
+          action: "crdtsync hub conflicts list shows the conflict. Choose whether to follow the system."
+          runbook: docs/guide/runbooks.md#crdtsynchubdecisionwaits
+
+      - alert: CrdtsyncHubFlowDegraded
+        expr: max by (namespace, flow) (crdtsync_hub_flow_degraded) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.flow }} is degraded: its records may be wrong or late."
+          action: "crdtsync hub status gives the reasons."
+          runbook: docs/guide/runbooks.md#crdtsynchubflowdegraded
+
+      - alert: CrdtsyncHubSourceBacklog
+        expr: max by (namespace, flow) (crdtsync_hub_source_backlog_seconds) > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.flow }} is {{ $value | humanizeDuration }} behind its source."
+          action: "See whether the backlog in crdtsync hub status shrinks. The source has to keep its log meanwhile."
+          runbook: docs/guide/runbooks.md#crdtsynchubsourcebacklog
+
+      - alert: CrdtsyncHubNotVerified
+        expr: max by (namespace, flow) (crdtsync_hub_verification_age_seconds) > 86400
+        for: 10m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.flow }} was last verified {{ $value | humanizeDuration }} ago."
+          action: "See whether it is paused, and what its verify_every is."
+          runbook: docs/guide/runbooks.md#crdtsynchubnotverified
+
       - alert: CrdtsyncHubConflictRateHigh
         expr: sum by (namespace) (rate(crdtsync_hub_conflicts_total[15m])) / sum by (namespace) (rate(crdtsync_hub_events_total{outcome="applied"}[15m])) > 0.05 and sum by (namespace) (increase(crdtsync_hub_conflicts_total[15m])) > 10
         for: 15m

@@ -221,7 +221,16 @@ tests:
       - {series: 'crdtsync_hub_freshness_seconds{flow="f", direction="in"}', values: "60x120"}
       - {series: 'crdtsync_hub_overdue_conflicts', values: "0x120"}
       - {series: 'crdtsync_hub_dead_letters{system="erp"}', values: "0x120"}
+      - {series: 'crdtsync_hub_verification_state{flow="f", direction="in", state="decision"}', values: "0x120"}
+      - {series: 'crdtsync_hub_verification_state{flow="f", direction="in", state="verified"}', values: "1x120"}
+      - {series: 'crdtsync_hub_flow_degraded{flow="f", direction="in"}', values: "0x84 1x35"}
+      - {series: 'crdtsync_hub_source_backlog_seconds{flow="f", direction="in"}', values: "2x120"}
+      - {series: 'crdtsync_hub_verification_age_seconds{flow="f", direction="in"}', values: "3000x120"}
     alert_rule_test:
+      - {eval_time: 90m, alertname: CrdtsyncHubDecisionWaits}
+      - {eval_time: 90m, alertname: CrdtsyncHubFlowDegraded}
+      - {eval_time: 90m, alertname: CrdtsyncHubSourceBacklog}
+      - {eval_time: 90m, alertname: CrdtsyncHubNotVerified}
       - {eval_time: 90m, alertname: CrdtsyncHubLatencyHigh}
       - {eval_time: 90m, alertname: CrdtsyncHubSuccessLow}
       - {eval_time: 90m, alertname: CrdtsyncHubSystemNotRun}
@@ -245,7 +254,24 @@ tests:
       - {series: 'crdtsync_hub_freshness_seconds{flow="f", direction="in"}', values: "1200x120"}
       - {series: 'crdtsync_hub_overdue_conflicts', values: "2x120"}
       - {series: 'crdtsync_hub_dead_letters{system="erp"}', values: "3x120"}
+      - {series: 'crdtsync_hub_verification_state{flow="f", direction="in", state="decision"}', values: "1x120"}
+      - {series: 'crdtsync_hub_verification_state{flow="f", direction="in", state="verified"}', values: "0x120"}
+      - {series: 'crdtsync_hub_flow_degraded{flow="f", direction="in"}', values: "1x120"}
+      - {series: 'crdtsync_hub_source_backlog_seconds{flow="f", direction="in"}', values: "300x120"}
+      - {series: 'crdtsync_hub_verification_age_seconds{flow="f", direction="in"}', values: "172800x120"}
     alert_rule_test:
+      - eval_time: 90m
+        alertname: CrdtsyncHubDecisionWaits
+        exp_alerts: [{exp_labels: {severity: critical, flow: f}, exp_annotations: {summary: "Many records of f are gone or have gone back, and a person has to decide.", action: "crdtsync hub conflicts list shows the conflict. Choose whether to follow the system.", runbook: "docs/guide/runbooks.md#crdtsynchubdecisionwaits"}}]
+      - eval_time: 90m
+        alertname: CrdtsyncHubFlowDegraded
+        exp_alerts: [{exp_labels: {severity: warning, flow: f}, exp_annotations: {summary: "f is degraded: its records may be wrong or late.", action: "crdtsync hub status gives the reasons.", runbook: "docs/guide/runbooks.md#crdtsynchubflowdegraded"}}]
+      - eval_time: 90m
+        alertname: CrdtsyncHubSourceBacklog
+        exp_alerts: [{exp_labels: {severity: warning, flow: f}, exp_annotations: {summary: "f is 5m 0s behind its source.", action: "See whether the backlog in crdtsync hub status shrinks. The source has to keep its log meanwhile.", runbook: "docs/guide/runbooks.md#crdtsynchubsourcebacklog"}}]
+      - eval_time: 90m
+        alertname: CrdtsyncHubNotVerified
+        exp_alerts: [{exp_labels: {severity: info, flow: f}, exp_annotations: {summary: "f was last verified 2d 0h 0m 0s ago.", action: "See whether it is paused, and what its verify_every is.", runbook: "docs/guide/runbooks.md#crdtsynchubnotverified"}}]
       - eval_time: 90m
         alertname: CrdtsyncHubLatencyHigh
         exp_alerts: [{exp_labels: {severity: critical, flow: f}, exp_annotations: {summary: "Changes take 1.95s to reach the target of f (p95).", action: "Compare the stages detect, apply and deliver to find the slow one.", runbook: "docs/guide/runbooks.md#crdtsynchublatencyhigh"}}]

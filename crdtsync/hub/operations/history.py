@@ -16,6 +16,8 @@ from crdtsync.hub.merge.policies import UNDO
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import instant, shown
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
+from crdtsync.hub.pieces import Reference
+from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
@@ -81,4 +83,10 @@ def _row(hub: Description, selection: Selection, entry: Entry, request: undo_log
 def field_change(hub: Description, entity: str, name: str, old: Any, new: Any) -> Row:
     """The values of a personal field are masked even if they were logged in clear text, before it was marked."""
     personal = hub.field(entity, name).pii
-    return {"field": name, "old": shown(old, personal=personal), "new": shown(new, personal=personal)}
+    return {"field": name, "old": _shown(old, personal), "new": _shown(new, personal)}
+
+
+def _shown(value: Any, personal: bool) -> Any:
+    if not (personal or is_sealed(value)) and (large := Reference.parse(value)):
+        return f"({large.size:,} bytes, {large.id[:8]})"
+    return shown(value, personal=personal)

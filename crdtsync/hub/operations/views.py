@@ -165,6 +165,7 @@ def shown_conflict(row: Row, *, personal: bool) -> Row:
     ]
     times = {name: instant(row[name]) for name in ("time", "deadline", "closed")}
     found = row | times | {"sides": sides, "value": shown(row["value"], personal=personal)}
+    found |= {"flow": row.get("flow", ""), "cause": row.get("cause", "")}  # of a conflict about a whole flow
     return {name: value for name, value in found.items() if name != "notified"}
 
 

@@ -6,8 +6,8 @@ import { icon } from "./icons.js";
 import { current, go, href, refresh, withQuery } from "./router.js";
 
 const TONES = {
-  good: "running streaming synced applied replayed resolved up member edge active agrees allowed ok exists current",
-  warn: "paused waiting waits pending behind open conflict lagging joining differs suspect queued",
+  good: "running streaming synced applied replayed resolved up member edge active agrees allowed ok exists current verified",
+  warn: "paused waiting waits pending behind open conflict lagging joining differs suspect queued decision gap drift",
   bad: "retrying fallback stopped silent quarantined dead_letter failed down denied error overdue",
 };
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 FLOW = ("flow", "direction")
 LATENCY, LATENCY_LABELS = "crdtsync_hub_latency_seconds", ("flow", "stage", "tier")
 OUTCOMES = {"in": ("applied", "quarantined", "failed"), "out": ("delivered", "retried", "dead", "failed")}
+VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "verified", "off", "pending")
 CONFLICT_KINDS = ("concurrent", "manual", "review", "negative", "error")
 
 
@@ -33,6 +34,27 @@ def _per_flow(read: Any) -> Read:
     return lambda found: (
         ((row["name"], row["direction"]), value) for row in found["flows"] if (value := read(row)) is not None
     )
+
+
+def _verified(name: str) -> Read:
+    return _per_flow(lambda row: row["verification"] and row["verification"][name])
+
+
+def _verification_states(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
+    for row in found["flows"]:
+        for state in VERIFICATION_STATES if row["verification"] else ():
+            yield (row["name"], row["direction"], state), row["verification"]["state"] == state
+
+
+def _source_backlogs(found: dict[str, Any]) -> Iterator[tuple[tuple[str, ...], float]]:
+    for row in found["flows"]:
+        if (backlog := row["source_backlog"]) is not None:
+            yield (row["name"], row["direction"], backlog["unit"]), backlog["size"]
+
+
+def _source_delay(row: dict[str, Any]) -> float | None:
+    backlog = row["source_backlog"]
+    return None if backlog is None else backlog["seconds"] if backlog["size"] else 0
 
 
 def _backfilled(row: dict[str, Any]) -> float | None:
@@ -57,6 +79,36 @@ METRICS = (
     definitions.Metric(
         "crdtsync_hub_healthy", GAUGE, "1 when every system has a node and no flow fails.",
         lambda found: [((), found["healthy"])],
+    ),
+    definitions.Metric(
+        "crdtsync_hub_degraded", GAUGE, "1 when the hub's status has a warning.",
+        lambda found: [((), bool(found["warnings"]))],
+    ),
+    definitions.Metric(
+        "crdtsync_hub_flow_degraded", GAUGE, "1 when a flow may be wrong or late, or needs a person.",
+        _per_flow(lambda row: bool(row["degraded"])), FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_verification_state", GAUGE, "1 for the present state of a flow's verification.",
+        _verification_states, (*FLOW, "state"),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_verification_age_seconds", GAUGE, "Time since a flow was last verified.", _verified("age"), FLOW
+    ),
+    definitions.Metric(
+        "crdtsync_hub_agreement_ratio", GAUGE, "The share of records that agreed when a flow was last verified.",
+        _verified("agreed"), FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_drift_records", GAUGE, "Records that differ and were not repaired.", _verified("drift"), FLOW
+    ),
+    definitions.Metric(
+        "crdtsync_hub_source_backlog", GAUGE, "What waits inside a source, in the unit that it reports.",
+        _source_backlogs, (*FLOW, "unit"),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_source_backlog_seconds", GAUGE, "How far a flow is behind its source.", _per_flow(_source_delay),
+        FLOW,
     ),
     definitions.Metric(
         "crdtsync_hub_system_running", GAUGE, "1 when a node runs the system.",

@@ -2,6 +2,7 @@
 
 import http.server
 import threading
+import time
 from decimal import Decimal
 
 import pytest
@@ -9,6 +10,8 @@ import pytest
 import crdtsync
 from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
+from crdtsync.hub.logs import verifications
+from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import views
 from crdtsync.testing import Cluster
 from crdtsync.web.server import serve_http
@@ -288,3 +291,25 @@ def test_members_page_shows_placement_and_edge_nodes(tab):
         tab.click("Members", within="#sidebar")
         tab.see("north* has 1 of 2 holders", "Placement", "till-7", "1 of 1 are online")
         tab.page.close()
+
+
+@pytest.mark.long
+def test_held_deletions_show_as_degraded_and_are_decided(tab, world, url):
+    route = world.hub.pipeline.routes["erp.product"]
+    flow, report = route.flow, verifications.Report(route.fingerprint, 0, finished=time.time(), records=8, different=2)
+    verifications.store_report(world.store, flow.name, report)
+    id = flow_conflicts.open_conflict(world.store, flow, "deletions", HOSTILE, follow="Delete them.", keep="Keep them.")
+    world.quarantined("V")
+    tab.page.goto(url)
+    tab.see("Degraded", within=".heading")
+    tab.see("degraded", within="[data-key=Flows] [data-key='in/erp.product']")
+    tab.see("75%", within="[data-key=Verification] [data-key='in/erp.product']")
+    tab.click("Conflicts", within="#sidebar")
+    tab.see(HOSTILE)
+    tab.click("erp.product")
+    tab.see("deletions in erp.product", HOSTILE)
+    assert not tab.page.locator("main img, main [name=text]").count()
+    tab.page.get_by_label("Keep them.").check()
+    tab.page.get_by_label("Reason").fill("A mistake")
+    tab.click("Resolve", "button")
+    until(lambda: views.conflict(world.store, id)["winner"] == "hub")

@@ -137,7 +137,7 @@ def text_of(column: str, value: Any) -> str:
         return BLANK
     if column in TIMES:
         return moment(value)
-    if column == "sides":
+    if column == "sides" and isinstance(value, list):
         value = ", ".join(f"{side['system']}: {as_json(side['value'])}" for side in value)
     elif column == "records":
         value = " ".join(value)

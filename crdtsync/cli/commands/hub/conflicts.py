@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
 QUEUE = ("id", "priority", "deadline", "level", "kind", "entity", "key", "field", "sides")
 DETAILS = (
-    "id", "status", "kind", "entity", "key", "field", "policy", "value", "winner", "time", "priority", "deadline",
-    "level", "closed", "by", "reason", "correlation",
+    "id", "status", "kind", "flow", "cause", "entity", "key", "field", "policy", "value", "winner", "time", "priority",
+    "deadline", "level", "closed", "by", "reason", "correlation",
 )  # fmt: skip
 
 
@@ -59,10 +59,17 @@ def list_(store: State, output: str, status: str | None, limit: int | None, **fi
 
     status = status or "open"
     rows = conflict_log(store, status="" if status == "all" else status, **given(filters))
+    if output == "table":
+        rows = map(_summarised, rows)
     if status == "open":
         print_rows(output, rows, QUEUE, "There are no open conflicts. --status all lists the closed ones.", limit)
     else:
         print_rows(output, rows, COLUMNS["conflict_log"], "There are no such conflicts.", limit)
+
+
+def _summarised(row: Row) -> Row:
+    """In a table, a conflict about a whole flow has its cause in place of the sides' values."""
+    return row | {"key": f"(flow {row['flow']})", "sides": row["cause"]} if row["flow"] else row
 
 
 @conflicts.command("show")
@@ -74,10 +81,16 @@ def show(store: State, output: str, id: str) -> None:
     from crdtsync.hub.operations.views import conflict
 
     row = conflict(store, id)
-    sides = [side | {"side": side["system"], "value": as_json(side["value"])} for side in row["sides"]]
-    Printer(output).one(row, [*details_of(row, DETAILS), "", *lines_of(sides, ("side", "time", "value"))])
+    details = row | {"reason": ""} if row["reason"] == row["cause"] else row
+    sides = [
+        side | {"side": side["system"], "value": as_json(side["value"]), "effect": side["value"]}
+        for side in row["sides"]
+    ]
+    columns = ("side", "effect") if row["flow"] else ("side", "time", "value")
+    Printer(output).one(row, [*details_of(details, DETAILS), "", *lines_of(sides, columns)])
     if output == "table" and row["status"] == "open":
         choice = "--value COUNT" if row["kind"] == "negative" else "(--side SIDE | --value VALUE)"
+        choice = "--side SIDE" if row["flow"] else choice
         say()
         say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
 
@@ -101,7 +114,8 @@ def resolve(
 ) -> int:  # fmt: skip
     """Settle a conflict with one side's value, or with another value.
 
-    The value then goes to every system. The exit code is 3 if the hub has not applied it in time.
+    The value then goes to every system. A conflict about a whole flow, such as one about many deletions, takes only a
+    side; `show` says what each does. The exit code is 3 if the hub has not applied the decision in time.
     """
     from crdtsync.hub import jsontext, load
     from crdtsync.hub.operations import actions
@@ -124,4 +138,6 @@ def resolve(
 def _outcome(row: Row) -> str:
     if row["status"] == "open":
         return "The resolution is queued, and no hub has applied it yet. See: crdtsync hub status"
+    if row["flow"]:
+        return safe(f"Resolved {row['id']} for {row['flow']}: {row['value']}")
     return safe(f"Resolved {row['id']}: {row['field']} of {row['entity']}:{row['key']} is {as_json(row['value'])}.")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -11,22 +12,26 @@ import click
 from crdtsync.cli.commands.hub.common import Row, lines_of, plural, progress_bar, user, with_hub
 from crdtsync.cli.options import output_option
 from crdtsync.cli.output import Printer, say
-from crdtsync.cli.units import duration
+from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
     from crdtsync.hub.state import State
 
+HEALTH_COLUMNS = ("flow", "direction", "verification", "last_verified", "agreed", "source_backlog")
+VERIFICATION_STATES = {"decision": "waits for a decision", "gap": "unverified gap"}
+
 name_argument = click.argument("name", metavar="FLOW|SYSTEM")
 
 
 @click.command("status")
-@click.option("--strict", is_flag=True, help="Exit with 1 on warnings too: dead letters, overdue conflicts, pauses.")
+@click.option("--strict", is_flag=True, help="Exit with 1 if the hub is degraded too, as by drift or dead letters.")
 @with_hub
 @output_option
 def status(store: State, output: str, strict: bool) -> int:
     """Show nodes, systems and flows, and what needs attention.
 
+    The hub is degraded while it has a warning: data moves, but something may be wrong or late, or needs a person.
     The exit code is 1 if no hub is running, a system has no node, or a flow is failing.
     """
     from crdtsync.hub.operations.status import status as status_of
@@ -47,14 +52,34 @@ def _status_lines(found: Row) -> Iterator[str]:
     columns = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
     yield from lines_of(map(_flow_row, found["flows"]), columns)
     yield ""
+    yield from lines_of(map(_health_row, found["flows"]), HEALTH_COLUMNS)
+    yield ""
     yield from (f"Problem: {safe(text)}" for text in found["problems"])
     yield from (f"Warning: {safe(text)}" for text in found["warnings"])
     counts = f"{plural(found['open_conflicts'], 'open conflict')}, {plural(found['dead_letters'], 'dead letter')}"
-    yield f"The hub is {'healthy' if found['healthy'] else 'not healthy'}: {counts}."
+    yield f"The hub is {found['state'] if found['healthy'] else 'not healthy'}: {counts}."
+
+
+def _health_row(row: Row) -> Row:
+    verification, backlog = row["verification"], row["source_backlog"]
+    cells = {"flow": row["name"], "direction": row["direction"], "verification": "not possible"}
+    if verification is not None:
+        cells["verification"] = VERIFICATION_STATES.get(verification["state"], verification["state"])
+        cells["last_verified"] = "never" if verification["age"] is None else f"{duration(verification['age'])} ago"
+        if verification["agreed"] is not None:  # rounded down, so that 100% means every record
+            share = math.floor(verification["agreed"] * 10_000) / 100
+            cells["agreed"] = f"{share:g}% of {verification['records']:,}"
+    if backlog is not None:
+        amount = size(backlog["size"]) if backlog["unit"] == "bytes" else f"{backlog['size']:,} {backlog['unit']}"
+        behind = f", {duration(backlog['seconds'])}" if backlog["size"] and backlog["seconds"] else ""
+        cells["source_backlog"] = amount + behind
+    return cells
 
 
 def _flow_row(row: Row) -> Row:
     state = {"open": "breaker open", "waiting": "waits for backfill"}.get(row["state"], row["state"])
+    if state == "running" and row["degraded"]:
+        state = "degraded"
     progress, backfill = row["backfill"], None
     if progress and progress["state"] == "done":
         backfill = f"done ({progress['done']:,})"

@@ -13,16 +13,24 @@ const CAUSES = {
   error: "The field's merge policy raised an error.",
   negative: "The level is below its minimum. Count it, and enter the result.",
   concurrent: "Several systems edited this field at the same time, and its policy decided.",
+  deletions: "Many records are gone from a system. The hub deletes none of them until a person decides.",
+  restore: "A system has gone back to an earlier state. New writes flow, and the rest waits for a person.",
+  gap: "Changes of a system were lost, and the hub cannot read the system to find them.",
 };
+
+/** A conflict is about one field of a record, or about many records of a flow. */
+function subject(row) {
+  return row.flow ? `${row.kind} in ${row.flow}` : `${row.field} of ${row.entity}:${row.key}`;
+}
 
 export async function conflicts({ id, user, may, query: { status = "open", cursor, bucket } }) {
   if (id) return detail(await get(`hub/conflicts/${encodeURIComponent(id)}`, { bucket }), bucket, user.access_control && may("audit.read"));
   const { items, cursor: next } = await get("hub/conflicts", { status: status === "all" ? "" : status, cursor, bucket });
   const open = status === "open";
   const columns = [
-    ["Record", (row) => h("a.mono", { href: href("conflicts", row.id, { bucket }) }, `${row.entity}:${row.key}`)],
+    ["Record or flow", (row) => h("a.mono", { href: href("conflicts", row.id, { bucket }) }, row.flow || `${row.entity}:${row.key}`)],
     ["Field", (row) => row.field],
-    ["Values", (row) => h("div.chips", row.sides.map((side) => h("span.chip", h("span.muted", side.system === "hub" ? "before" : side.system), value(side.value))))],
+    ["Values", (row) => row.cause || h("div.chips", row.sides.map((side) => h("span.chip", h("span.muted", side.system === "hub" ? "before" : side.system), value(side.value))))],
     ["Kind", (row) => badge(row.kind, "")],
     open ? ["Opened", (row) => ago(row.time)] : ["Status", (row) => badge(row.status)],
     open ? ["Deadline", deadline] : ["Decided by", (row) => row.by || (row.winner && `policy ${row.policy}`)],
@@ -44,13 +52,14 @@ function detail(row, bucket, audited) {
   const open = row.status === "open";
   return [
     back("Conflicts", href("conflicts", "", { bucket })),
-    heading(`${row.field} of ${row.entity}:${row.key}`, CAUSES[row.kind], badge(row.status)),
-    open && row.reason && notice("warn", row.reason),
-    open ? card("Choose the value to keep", form(row, bucket)) : card("Values", h("div.padded", h("div.sides", row.sides.map((side) =>
-      h("div.side-value", { class: JSON.stringify(side.value) === JSON.stringify(row.value) && "chosen" }, sideBody(side)))))),
+    heading(subject(row), CAUSES[row.kind], badge(row.status)),
+    (row.cause || (open && row.reason)) && notice("warn", row.cause || row.reason),
+    open ? card(row.flow ? "Choose what to do" : "Choose the value to keep", form(row, bucket)) : card(row.flow ? "Choices" : "Values", h("div.padded", h("div.sides", row.sides.map((side) =>
+      h("div.side-value", { class: JSON.stringify(side.value) === JSON.stringify(row.value) && "chosen" }, sideBody(row, side)))))),
     card("Details", facts({
-      Record: recordLink(`${row.entity}:${row.key}`, bucket),
-      [open ? "Value until resolved" : "Result"]: value(row.value),
+      Flow: row.flow && h("span.mono", row.flow),
+      Record: !row.flow && recordLink(`${row.entity}:${row.key}`, bucket),
+      [open ? "Value until resolved" : "Result"]: !row.flow && value(row.value),
       "Resolved by": row.by && [row.by, audited && [" · ", h("a", { href: href("audit", "", { target: row.id }) }, "audit entry")]],
       Reason: !open && row.reason,
       Policy: row.policy,
@@ -63,7 +72,8 @@ function detail(row, bucket, audited) {
   ];
 }
 
-function sideBody(side, control) {
+function sideBody(row, side, control) {
+  if (row.flow) return [h("span.source", control, side.system), h("span", side.value)];
   const edited = side.system === "hub" ? "in the hub before the change" : side.time ? ["edited ", ago(side.time)] : "found by a backfill";
   return [h("span.source", control, side.system === "hub" ? "Previous value" : side.system), value(side.value), h("span.muted", edited)];
 }
@@ -77,17 +87,17 @@ function form(row, bucket) {
     if (!side && !text) throw new Error("Enter the value to keep.");
     const outcome = await post(`hub/conflicts/${row.id}/resolve`, { reason, ...(side ? { side } : { text }) }, { bucket });
     if (outcome.status === "open") return toast("warn", "The decision is stored. The hub has not applied it yet.");
-    toast("good", `Resolved ${row.field} of ${row.entity}:${row.key}.`);
+    toast("good", `Resolved ${subject(row)}.`);
     leave(row.id);
   });
   // The key changes with the values, which clears a choice that was made before one of them changed.
   return h("form.padded", { onsubmit },
-    h("div.sides", { role: "radiogroup", "aria-label": "Value to keep", "data-key": JSON.stringify(sides) },
-      sides.map((side) => h("label.side-value", sideBody(side, radio(side.system)))),
-      h("label.side-value", h("span.source", radio(""), sides.length ? "Another value" : "Counted level"),
+    h("div.sides", { role: "radiogroup", "aria-label": row.flow ? "What to do" : "Value to keep", "data-key": JSON.stringify(sides) },
+      sides.map((side) => h("label.side-value", sideBody(row, side, radio(side.system)))),
+      !row.flow && h("label.side-value", h("span.source", radio(""), sides.length ? "Another value" : "Counted level"),
         h("input", { name: "text", "aria-label": "Value", autocomplete: "off", oninput: chooseOwn }))),
     h("div.filters",
       h("label.field", h("span.label", "Reason"),
-        h("input", { name: "reason", required: true, maxlength: 2000, placeholder: "Why this value is right", autocomplete: "off" })),
+        h("input", { name: "reason", required: true, maxlength: 2000, placeholder: "Why this is right", autocomplete: "off" })),
       h("button.primary", "Resolve")));
 }

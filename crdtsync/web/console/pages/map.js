@@ -10,6 +10,7 @@ const PEERS_MAX = 6;
 const SEVERITY = ["bad", "warn", "good", ""];
 
 export function flowState(flow) {
+  if (flow.state === "running" && flow.degraded.length) return ["degraded", "warn"];
   return flow.state === "open" ? ["breaker open", "bad"] : [flow.state, toneOf(flow.state)];
 }
 

@@ -4,10 +4,10 @@ import { get, post } from "../api.js";
 import { bars, legend, sparkline } from "../charts.js";
 import * as cluster from "../cluster.js";
 import { h } from "../dom.js";
-import { bytes, count, duration, milliseconds, number, perSecond, sum } from "../format.js";
+import { bytes, count, duration, milliseconds, number, percent, perSecond, sum } from "../format.js";
 import { Rates } from "../rates.js";
 import { href } from "../router.js";
-import { action, badge, card, confirm, heading, notice, table, tile, toast } from "../ui.js";
+import { action, ago, badge, card, confirm, heading, notice, table, tile, toast } from "../ui.js";
 import { backlog, flowState, map } from "./map.js";
 
 const FINDINGS_MAX = 6;
@@ -34,12 +34,13 @@ export async function overview({ query: { bucket }, hub: known, may }) {
   return [
     heading("Overview", [status && count(members.length, "node"), hub && count(hub.systems.length, "system")].filter(Boolean).join(" and "),
       hub && queueLinks(hub, bucket),
-      problems.length ? badge("Degraded", "bad") : warnings.length ? badge("Needs attention", "warn") : badge("Healthy", "good")),
+      problems.length ? badge("Failing", "bad") : warnings.length ? badge("Degraded", "warn") : badge("Healthy", "good")),
     list("bad", problems),
     list("warn", warnings),
     h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),
     status && card(hub ? "Systems and nodes" : "Nodes", map(view), h("span.muted", `as seen from ${status.node}`)),
     hub && card("Flows", flowTable(view)),
+    hub && card("Verification", verificationTable(view)),
     hub && card("Last 30 minutes", bars(activity.minutes, (row) => row.minute.slice(11, 16)), legend()),
   ];
 }
@@ -106,6 +107,29 @@ function flowTable({ flows, bucket }) {
     ["Lag", (flow) => number(flow.lag), "number"],
     ["Dead letters", letters, "number"],
     ["Actions", (flow) => controls(flow, bucket), "actions"],
+  ], flows, (flow) => flow.id);
+}
+
+function verificationTable({ flows, bucket }) {
+  const state = ({ verification }) => {
+    if (!verification) return h("span.muted", "not possible");
+    if (verification.state === "decision") return [badge("decision"), " ", h("a", { href: href("conflicts", "", { bucket }) }, "Decide")];
+    return [badge(verification.state), verification.detail && h("p.muted", verification.detail)];
+  };
+  const waiting = ({ source_backlog: found }) => {
+    if (!found) return number(null);
+    const amount = found.unit === "bytes" ? bytes(found.size) : `${number(found.size)} ${found.unit}`;
+    return found.size && found.seconds ? `${amount}, ${duration(found.seconds)}` : amount;
+  };
+  return table([
+    ["Flow", (flow) => h("span.mono", flow.name)],
+    ["Direction", (flow) => flow.direction],
+    ["State", state],
+    ["Last verified", (flow) => ago(flow.verification?.last, flow.verification ? "never" : undefined)],
+    ["Records", (flow) => number(flow.verification?.records), "number"],
+    ["Agreed", (flow) => percent(flow.verification?.agreed), "number"],
+    ["Repaired", (flow) => number(flow.verification?.repaired), "number"],
+    ["Source backlog", waiting, "number"],
   ], flows, (flow) => flow.id);
 }
 
