@@ -17,6 +17,7 @@ import msgpack
 import msgspec
 
 from crdtsync.hub import compiled
+from crdtsync.hub.json_null import JSON_NULL, JsonNull
 
 T = TypeVar("T")
 
@@ -31,6 +32,7 @@ EXTENSIONS: list[tuple[type, Callable[[Any], str], Callable[[str], Any]]] = [
     (timedelta, lambda value: str(value // MICROSECOND), lambda text: int(text) * MICROSECOND),
     (UUID, str, UUID),
     (int, str, int),  # beyond 64 bits
+    (JsonNull, repr, lambda _: JSON_NULL),
 ]
 _CODES = {kind: code for code, (kind, _, _) in enumerate(EXTENSIONS)}
 _local = threading.local()

@@ -228,9 +228,12 @@ class Connector:
     marks_own_writes: ClassVar[bool] = False  # `stream` reports the hub's writes too, in order and with `Event.own`
     counts_deliveries: ClassVar[bool] = False  # the system drops a message that `stream` takes and returns too often
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
+    has_json_null: ClassVar[bool] = False  # it tells JSON's null from NULL; see `crdtsync.hub.json_null`
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.
     stream_position: Callable[[], Any] = staticmethod(lambda: None)
+    # With `has_json_null`: whether the events of a flow may have `JSON_NULL`.  The hub sets it too.
+    keeps_json_null: Callable[[Flow], bool] = staticmethod(lambda _: False)
     # Returns whether release 0.2 may still take over, as during a cluster's upgrade.  It has to read the positions.
     may_roll_back: Callable[[], bool] = staticmethod(lambda: False)
 

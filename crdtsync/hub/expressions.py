@@ -11,6 +11,8 @@ from typing import Any
 import jmespath
 import msgspec
 
+from crdtsync.hub.json_null import as_none
+
 MISSING: Any = object()  # a field that was not sent
 FUNCTION = re.compile(r"[\w.]+:\w+")
 
@@ -72,7 +74,7 @@ def predicate(expression: str) -> Callable[[dict[str, Any]], bool]:
     """A condition on a record: JMESPath on its JSON form, or "module:function" on the record itself."""
     if FUNCTION.fullmatch(expression):
         call = function(expression)
-        return lambda record: bool(call(record))
+        return lambda record: bool(call(as_none(record)))
     _compile(expression)  # so that an error quotes what the user wrote
     compiled = _compile(f"!(!({expression}))")  # JMESPath's own idea of truth
     return lambda record: bool(compiled.search(json_form(record)))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from crdtsync import errors
 from crdtsync.hub.commit.followers import FlowFollower, MapFollower
 from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
+from crdtsync.hub.json_null import JsonNull, as_none
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.pieces import ids_in
 from crdtsync.hub.records.work import Work
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
 POSTS_PER_BATCH = 200
+NOT_IN_BULK = frozenset({dict, JsonNull})  # the types that a map does not take as they are
 # What `commit` raises if the store cannot hold one of the records.
 REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
 
@@ -106,11 +108,12 @@ class Committer:
 
     def _update_maps(self, entity: str, updates: dict[str, dict[str, Any]]) -> None:
         bucket = self._store.bucket
-        if len(updates) > 1 and dict not in map(type, chain.from_iterable(map(dict.values, updates.values()))):
+        kinds = map(type, chain.from_iterable(map(dict.values, updates.values())))
+        if len(updates) > 1 and NOT_IN_BULK.isdisjoint(kinds):
             bucket.update_many({f"{entity}:{key}": values for key, values in updates.items()})
             return
         for key, values in updates.items():
-            _update_map(bucket.map(f"{entity}:{key}"), values)
+            _update_map(bucket.map(f"{entity}:{key}"), as_none(values))
 
     def _set_rows(self, rows: PackedRows) -> None:
         bucket = self._store.bucket

@@ -49,7 +49,18 @@ def connector_with_state(config: HubConfig, system: str, store: State) -> Connec
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
     connector.stored_notes = StoredNotes(store, system)
     connector.may_roll_back = lambda: store.rows.get(FORMAT_KEY, FORMAT) < 2
+    connector.keeps_json_null = lambda flow: copies_json_null(config, flow) and not connector.may_roll_back()
     return connector
+
+
+def copies_json_null(config: HubConfig, flow: Flow) -> bool:
+    """Whether the records of a flow's entity go from one table to another in systems that both have JSON's null."""
+    flows = [
+        other
+        for other in config.flows
+        if other.entity == flow.entity and connector_class(config.systems[other.system].type).has_json_null
+    ]
+    return any(one.inbound and other.outbound and one.link != other.link for one in flows for other in flows)
 
 
 def keys_of(config: HubConfig, system: str, problem: Problem) -> Keys:

@@ -39,11 +39,15 @@ def used_columns(flow: Flow, columns: Collection[str]) -> set[str]:
     paths = [*flow.key_paths, *flow.map.values(), flow.where]
     if moved := flow.movements:
         paths += [moved.document, moved.lines, moved.id, moved.amount, moved.at]
-    is_code = bool(flow.transform or expressions.FUNCTION.fullmatch(flow.where))
-    if is_code or any("@" in path or "*" in path for path in paths) or not (flow.map or flow.fields or moved):
+    if flow.transform or expressions.FUNCTION.fullmatch(flow.where) or not (flow.map or flow.fields or moved):
         return set(columns)
-    named = {*columns_in(paths), *(() if flow.map or moved else flow.fields)}
-    return named.intersection(columns)
+    listed = () if flow.map or moved else flow.fields
+    return {name for name in listed if name in columns}.union(*(used_by(path, columns) for path in paths))
+
+
+def used_by(path: str, columns: Collection[str]) -> set[str]:
+    """Those of a table's columns that an expression may read."""
+    return set(columns) if "@" in path or "*" in path else set(columns_in([path])).intersection(columns)
 
 
 def missing_columns(flow: Flow, columns: Collection[str]) -> Iterator[tuple[str, str]]:

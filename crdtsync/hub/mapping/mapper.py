@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 from crdtsync.hub import expressions
 from crdtsync.hub.expressions import MISSING
+from crdtsync.hub.json_null import as_none
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.pages import Invalid
@@ -203,6 +204,7 @@ class Mapper:
             return data
         visible = dict(record) if self.flow.pii else {n: record[n] for n in record.keys() - self._withheld}
         visible |= self._unsealed({n: value for n, value in visible.items() if self.flow.pii or not is_sealed(value)})
+        data, visible = as_none(data), as_none(visible)
         found = self._call("transform", self._transform_out, copy.deepcopy(data), copy.deepcopy(visible))
         if found is not None and not isinstance(found, dict):
             raise Invalid(f"The transform must return a dict or None, not {type(found).__name__}.")

@@ -11,12 +11,13 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
+from crdtsync.hub.json_null import JSON_NULL, JsonNull
 from crdtsync.hub.links.edit import ordered
 from crdtsync.hub.spec import Field
 
 DEPTH_MAX = 24
 DIGITS_MAX = 400
-SIMPLE = frozenset({str, int, bool, bytes, type(None), date, datetime, time, timedelta, UUID})
+SIMPLE = frozenset({str, int, bool, bytes, type(None), date, datetime, time, timedelta, UUID, JsonNull})
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?", re.ASCII)
 BOOLEANS = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("false", "f", "no", "n", "0"), False)
 
@@ -138,7 +139,7 @@ def converter(field: Field | None) -> Callable[[Any], Any]:
     blank_is_null = convert not in (_string, _list, _set)
 
     def typed(value: Any) -> Any:
-        if value is None or (blank_is_null and isinstance(value, str) and not value.strip()):
+        if value is None or value is JSON_NULL or (blank_is_null and isinstance(value, str) and not value.strip()):
             return [] if convert is _set else None
         return convert(value)
 

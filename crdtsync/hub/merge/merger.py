@@ -68,7 +68,7 @@ class Merger:
         levels: list[LevelChange] = []
         editors = self._editors(work, record)
         if stored != before:
-            stored = comparable(stored)
+            stored = comparable(stored, before)
             self._service_edits.note(record, editors, stored)
         self._note_remote_edits(record)
         if record.edited is None or EXISTS in record.edited:

@@ -9,6 +9,7 @@ import logging
 import time
 from typing import Any
 
+from crdtsync.hub.json_null import JSON_NULL
 from crdtsync.hub.links.edit import EXISTS, next_edit
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.values import plain
@@ -21,12 +22,12 @@ from crdtsync.hub.records.record import Record
 log = logging.getLogger("crdtsync.hub")
 
 
-def comparable(stored: dict[str, Any]) -> dict[str, Any]:
+def comparable(stored: dict[str, Any], merged: dict[str, Any]) -> dict[str, Any]:
     """A map's values in the form that the hub's own rows have, in which sets and tuples are lists."""
     values = {}
     for name, value in stored.items():
         try:
-            values[name] = plain(value)
+            values[name] = JSON_NULL if value is None and merged.get(name) is JSON_NULL else plain(value)
         except (TypeError, ValueError):
             values[name] = value
     return values

@@ -8,12 +8,13 @@ from typing import Any
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.expressions import MISSING
+from crdtsync.hub.json_null import JSON_NULL
 from crdtsync.hub.mapping.values import TYPES
 
 
 def same(one: Any, other: Any) -> bool:
     """Text is read as the type of the other value.  Two texts have to be equal, and an absent value equals None."""
-    one, other = (None if value is MISSING else value for value in (one, other))
+    one, other = (None if value is MISSING or value is JSON_NULL else value for value in (one, other))
     if one == other or one is None or other is None:
         return bool(one == other)
     if isinstance(one, str):

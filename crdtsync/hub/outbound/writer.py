@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 import time
 
-from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.config.checks import copies_json_null
+from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.connector_faults import check_results, describe
+from crdtsync.hub.json_null import as_none
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.pages import Item
@@ -15,9 +18,17 @@ from crdtsync.hub.worker import Worker, explain
 ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError)  # a connector chokes on an item
 
 
+def _without_json_null(write: Write) -> Write:
+    data, known = as_none(write.data), as_none(write.known)
+    if data is write.data and known is write.known:
+        return write
+    return dataclasses.replace(write, data=data, changed=as_none(write.changed), known=known)
+
+
 class Writer:
     def __init__(self, flow: Flow, planner: OneWay | TwoWay, worker: Worker) -> None:
         self._flow, self._planner, self._worker = flow, planner, worker
+        self._may_have_json_null = copies_json_null(worker.pipeline.config, flow)
         self._free_at = 0.0  # when the rate limit allows the next write
 
     def write(self, items: list[Item]) -> list[Result]:
@@ -41,6 +52,8 @@ class Writer:
     def _call(self, items: list[Item]) -> list[Result]:
         """Halve a batch that the connector chokes on, so that one item does not hold up the others."""
         connector, writes = self._worker.connector, [item.write for item in items]
+        if self._may_have_json_null and not connector.has_json_null:
+            writes = list(map(_without_json_null, writes))
         try:
             results = connector.write(self._flow, writes)
         except ITEM_ERRORS as error:

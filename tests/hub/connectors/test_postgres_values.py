@@ -2,11 +2,14 @@
 
 # ruff: noqa: F811
 
+import sqlite3
 import threading
+from contextlib import closing
 
 import pytest
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.json_null import JSON_NULL
 from tests.hub.connectors.test_postgres import LONG_TEXT, PRODUCTS, Database, db, hub_file, put  # noqa: F401
 from tests.hub.contract import SECONDS
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
@@ -105,3 +108,55 @@ def test_a_row_with_such_a_byte_is_set_aside(legacy, hub):
     legacy.run("UPDATE products SET name = 'Café' WHERE sku = 'C'")
     until(lambda: running.node.get("product:C")["name"] == "Café" if "product:C" in running.node else False, SECONDS)
     running.stop()
+
+
+@pytest.mark.parametrize("kind", ["json", "jsonb"])
+def test_the_writer_tells_json_null_from_null(db, kind):
+    db.run(f"CREATE TABLE docs (sku text PRIMARY KEY, optional {kind}, required {kind} NOT NULL, name text)")
+    nulls, texts = {"optional": JSON_NULL, "required": None}, {"optional": None, "required": "null"}
+    db.write(put("A", **nulls, name=JSON_NULL), put("B", **texts, name="Hat"), resource="docs")
+    assert db.run("SELECT optional::text, required::text, name FROM docs ORDER BY sku") == [
+        ("null", "null", None),
+        (None, '"null"', "Hat"),
+    ]
+
+
+@pytest.mark.parametrize("direction", ["out", "both"])
+def test_json_null_reaches_postgres_as_such_and_others_as_null(db, hub, tmp_path, direction):
+    db.run("""CREATE TABLE docs (sku text PRIMARY KEY, body jsonb, n int); CREATE TABLE copy (LIKE docs INCLUDING ALL);
+              INSERT INTO docs VALUES ('A', 'null'), ('B', NULL)""")
+    with closing(sqlite3.connect(tmp_path / "till.db", timeout=30, isolation_level=None)) as till:
+        till.execute("CREATE TABLE docs (sku text PRIMARY KEY, body, n)")
+        targets = f"""
+            [[flows]]
+            system = "erp"
+            resource = "copy"
+            entity = "product"
+            direction = "{direction}"
+            key = "sku"
+            [[flows]]
+            system = "till"
+            resource = "docs"
+            entity = "product"
+            direction = "{direction}"
+            key = "sku"
+            [systems.till]
+            type = "sqlite"
+            path = "{tmp_path / "till.db"}"
+        """
+        node = hub(hub_file(db.dsn, targets, resource="docs")).node
+
+        def assert_arrives(bodies, n):
+            expected = [(body, n) for body in bodies]
+            query = "SELECT body::text, n FROM {} ORDER BY sku"
+            until(lambda: db.run(query.format("copy")) == expected, SECONDS)
+            until(lambda: till.execute("SELECT body, n FROM docs").fetchall() == [(None, n)] * 2, SECONDS)
+            until(lambda: db.run(query.format("docs")) == expected, SECONDS)
+            assert node.get("product:A") == node.get("product:B") == {"body": None, "n": n}
+
+        assert_arrives(["null", None], None)
+        db.run("UPDATE docs SET n = 1, body = CASE sku WHEN 'B' THEN jsonb 'null' END")
+        assert_arrives([None, "null"], 1)
+        for key in ("product:A", "product:B"):
+            node.map(key)["n"] = 2
+        assert_arrives([None, "null"], 2)

@@ -42,6 +42,7 @@ from crdtsync.hub.connectors.postgres.lineage import is_recognised
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.replication import Replication
+from crdtsync.hub.connectors.postgres.rows import passes_as_it_is
 from crdtsync.hub.connectors.postgres.settings import Options, Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.writer import Writer
@@ -55,10 +56,12 @@ class Postgres(Connector):
     Options = Options
     marks_own_writes = True
     scans_cheaply = True
+    has_json_null = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         self.db = Database(self.settings)
+        self.db.json_nulls = self._json_nulls
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
         self._epochs = Epochs(self.db)
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
@@ -101,6 +104,12 @@ class Postgres(Connector):
     def close(self) -> None:
         self.db.close()
         self._passes, self._offset = {}, None
+
+    def _json_nulls(self, resource: str, columns: list[str]) -> list[str]:
+        readers = [flow for flow in self.publication.flows if flow.resource == resource]
+        if not (readers and all(map(self.keeps_json_null, readers))):
+            return []
+        return [name for name in columns if all(passes_as_it_is(flow, name) for flow in readers)]
 
     def _offset_for(self, flow: Flow) -> int | None:
         """What versions add to this server's LSNs; None if no flow reads the table, whose rows then need none."""

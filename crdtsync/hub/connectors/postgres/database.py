@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
@@ -11,6 +11,7 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors, extensions
 
+from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.settings import Settings
@@ -101,6 +102,7 @@ class Relation:
     indexes: list[Index]  # the primary key first
     identity: list[str]  # the columns that the stream reports of a deleted row
     reactive: bool  # an insert or update may do more or less than it says: triggers, rules, policies or cascades
+    json_nulls: Collection[str] = ()  # the columns that are read with `values.json_or_null`
 
     @property
     def rows(self) -> str:
@@ -114,7 +116,10 @@ class Relation:
 
     @cached_property
     def parsers(self) -> values.Columns:
-        return [(name, column.parser) for name, column in self.columns.items()]
+        return [(name, self.parser_of(name, column.parser)) for name, column in self.columns.items()]
+
+    def parser_of(self, name: str, of_type: values.Parser | None) -> values.Parser | None:
+        return values.json_or_null if name in self.json_nulls and of_type is jsontext.loads else of_type
 
 
 class MissingTable(Unavailable):
@@ -162,6 +167,8 @@ class Database:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
+        # Chooses `Relation.json_nulls` among the JSON columns of a resource.
+        self.json_nulls: Callable[[str, list[str]], Collection[str]] = lambda _resource, _names: ()
         self._opened: list[Any] = []
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
         self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
@@ -261,7 +268,10 @@ class Database:
         return self._parsers[oid]
 
     def table(self, resource: str) -> Relation:
-        return self._describe(table_name(resource), resource)
+        table = self._describe(table_name(resource), resource)
+        if names := [name for name, column in table.columns.items() if column.parser is jsontext.loads]:
+            table.json_nulls = self.json_nulls(resource, names)
+        return table
 
     def oid_of(self, resource: str) -> int | None:
         oid: int | None = self.one("SELECT to_regclass(%s)::oid", table_name(resource))

@@ -243,7 +243,7 @@ class Decoder:
         while at < len(message):
             is_key = message[at] & 1
             name, at = self._string(message, at + 1)
-            layout.columns.append((name, self._parser(_uint32(message, at)[0])))
+            layout.columns.append((name, source.table.parser_of(name, self._parser(_uint32(message, at)[0]))))
             layout.identity += [name] * is_key
             at += 8
         return layout

@@ -12,7 +12,7 @@ from decimal import Decimal
 from functools import cached_property
 from typing import Any
 
-from crdtsync.hub import compiled
+from crdtsync.hub import compiled, expressions
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
@@ -34,6 +34,20 @@ def _needs_whole_rows(flow: Flow) -> bool:
     """Whether an UPDATE may be the first that the hub takes of a record, or a value may depend on several columns."""
     computes = any(len(sql.columns_in([path])) > 1 for path in flow.map.values())
     return bool(flow.where or flow.transform or flow.movements or not flow.backfill or computes)
+
+
+def passes_as_it_is(flow: Flow, column: str) -> bool:
+    """Whether nothing computes with the value of a column on its way to the record."""
+    if flow.transform or flow.movements or column in sql.key_columns(flow):
+        return False
+    reading = {field: path for field, path in flow.map.items() if sql.used_by(path, [column])}
+    if any(expressions.plain_path(path) != (column,) for path in reading.values()):
+        return False
+    fields = [flow.fields[name] for name in (reading if flow.map else [column]) if name in flow.fields]
+    return all(
+        field.merge in ("lww", "fww", "rank", "manual") and not (field.pii or field.references or field.review_above)
+        for field in fields
+    )
 
 
 class Source:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from types import NoneType
@@ -19,6 +19,7 @@ from crdtsync.hub import compiled, jsontext
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Column, Database, Relation
+from crdtsync.hub.json_null import JSON_NULL
 
 Rows = list[Mapping[str, Any]]  # the columns other than the key
 
@@ -84,16 +85,23 @@ def _row_set(
     fields = {f"c{number}": name for number, name in enumerate(sources)}
 
     def items(name: str) -> list[Any]:
-        return [row[name] for row in sources[name]]
+        found, column = [row[name] for row in sources[name]], table.columns[name]
+        if column.not_null and column.parser is jsontext.loads:  # None can then only stand for JSON's null
+            return [JSON_NULL if item is None else item for item in found]
+        return found
 
     arrays = [ready.get(name) or _array(db, table.columns[name], items(name)) for name in sources]
+    expressions = {name: f"v.{field}" for field, name in fields.items()}
     if all(arrays):
         numbers = f"'{{{values.dumps(indexes).decode()[1:-1]}}}'::int[]"
         relation = f"unnest({numbers}, {', '.join(arrays)}) v (n, {', '.join(fields)})"
     else:
         columns = {field: (table.columns[name], items(name)) for field, name in fields.items()}
+        for field, (column, given) in columns.items():
+            if column.parser is jsontext.loads and JSON_NULL in given:  # json_to_recordset would make it NULL
+                columns[field] = (replace(column, type="text", parser=None), _json_texts(given))
+                expressions[fields[field]] += f"::{column.type}"
         relation = _recordset(db, indexes, columns)
-    expressions = {name: f"v.{field}" for field, name in fields.items()}
     return RowSet(indexes, relation, expressions, arrays[0] if len(keys) == 1 else "")
 
 
@@ -136,7 +144,7 @@ def _elements(column: Column, items: list[Any]) -> list[Any] | None:
     """The values as scalars whose JSON has the text that the column's type reads, if there are such."""
     parser, kinds = column.parser, set(map(type, items))
     if parser is jsontext.loads:
-        return [None if item is None else values.dumps(values.json_input(item, parser)).decode() for item in items]
+        return _json_texts(items)
     if column.length_max is not None:  # a cast to the array's type would cut off a long value instead of refusing it
         fits = kinds <= TEXTS and max(map(len, filter(None, items)), default=0) <= column.length_max
         return items if fits else None
@@ -145,6 +153,10 @@ def _elements(column: Column, items: list[Any]) -> list[Any] | None:
     if kinds <= DECIMALS and parser is not int and all(map(Decimal.is_finite, filter(None, items))):
         return items
     return [values.json_input(item, parser) for item in items] if kinds <= SCALARS else None
+
+
+def _json_texts(items: list[Any]) -> list[str | None]:
+    return [None if item is None else values.dumps(values.json_input(item, jsontext.loads)).decode() for item in items]
 
 
 def _array_escape(match: re.Match[str]) -> str:

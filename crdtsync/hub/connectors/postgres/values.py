@@ -17,6 +17,7 @@ from uuid import UUID
 import msgspec
 
 from crdtsync.hub import compiled, jsontext
+from crdtsync.hub.json_null import JSON_NULL
 
 Parser = Callable[[str], Any]  # raises ValueError for what must stay text
 Columns = list[tuple[str, Parser | None]]  # the name and the parser of each; text has no parser
@@ -52,6 +53,11 @@ PARSERS: dict[int, Parser] = {  # by the type's OID
     1700: compiled.native.parse_numeric if compiled.AVAILABLE else parse_numeric,
     2950: compiled.native.parse_uuid if compiled.AVAILABLE else UUID,
 }
+
+
+def json_or_null(text: str) -> Any:
+    """The parser of a JSON column in which null is told from NULL."""
+    return JSON_NULL if (value := jsontext.loads(text)) is None else value
 
 
 def parse(parser: Parser | None, text: str | None) -> Any:
@@ -96,6 +102,8 @@ def json_input(value: Any, parser: Parser | None) -> Any:
         return int(value) if parser is int and -1e19 < value < 1e19 and value == int(value) else value
     if parser is jsontext.loads:
         return value
+    if value is JSON_NULL:
+        return None
     if isinstance(value, bytes):
         return "\\x" + value.hex()
     if isinstance(value, timedelta):

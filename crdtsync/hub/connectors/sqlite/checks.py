@@ -30,6 +30,9 @@ def _flow_problems(db: Transaction, flow: Flow) -> Iterator[Problem]:
     for key, name in sql.missing_columns(flow, layout.columns):
         fix = f"ALTER TABLE {quote(table)} ADD COLUMN {quote(name)};"
         yield Problem(f"The table {table} has no column {name!r}. Correct `{key}`, or run: {fix}", flow, key)
+    yield from sql.field_problems(
+        flow, layout.columns, lambda name: f"ALTER TABLE {quote(table)} ADD COLUMN {quote(name)};"
+    )
     if set(keys) <= set(layout.columns) and layout.index_within(keys) is None:
         fix = f"CREATE UNIQUE INDEX {quote('_'.join([table, *keys]))} ON {quote(table)} ({quoted(keys)});"
         message = f"The key of {table} is not unique, so several rows can be one record. Run: {fix}"
