@@ -11,6 +11,7 @@ import pytest
 from crdtsync.errors import ConfigError
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.connectors.sqlite import database, follower
+from crdtsync.hub.spec import Field
 from tests.hub.connectors.sql_contract import Items, SqlContract
 from tests.hub.connectors.sqlite_support import put, read_on, sqlite_file  # noqa: F401
 
@@ -146,6 +147,15 @@ def test_check_gives_the_sql_that_fixes_each_finding(db):
         db.run(problem.message.rpartition("un: ")[2])
     assert db.connector(**flow).check() == []
     assert "no table 'absent'" in db.connector(resource="absent").check()[0].message
+
+
+def test_check_compares_the_columns_with_the_fields_of_a_flow_without_a_map(db):
+    db.run("CREATE TABLE t (sku PRIMARY KEY, colour)")
+    connector = db.connector(resource="t")
+    connector.flows[0].fields = {"title": Field()}
+    lacking, left_out = (problem for problem in connector.check() if problem.flow)
+    assert "field 'title'" in lacking.message and not lacking.warning
+    assert "columns of t: colour" in left_out.message and left_out.warning
 
 
 def test_a_missing_file_is_reported_and_not_created(db):

@@ -33,7 +33,9 @@ class Settings(Table, kw_only=True):
         Seconds(30)
     )
     lsn_offset: Annotated[
-        int, Meta(ge=0), about("Keeps versions growing after a restore. See [Recovery](#recovery).")
+        int,
+        Meta(ge=0),
+        about("The least that versions add to log positions. The hub raises that by itself after a restore."),
     ] = 0
     insecure: Annotated[
         bool, about("Allows a host beyond loopback without `sslmode` `require`, `verify-ca` or `verify-full`.")
