@@ -197,7 +197,7 @@ class Problem:
 
 
 class Notes:
-    """A few small values that all instances of a system's connector share.  The hub keeps them across restarts.
+    """Small values that all instances of a system's connector share.  The hub keeps them across restarts.
 
     A crash can lose the latest.  Outside a hub, each instance has its own.
     """
@@ -210,6 +210,7 @@ class Notes:
         return self._values.get(name)
 
     def put(self, name: str, value: Any) -> None:
+        """None removes the note."""
         self._values[name] = value
 
 
@@ -236,6 +237,8 @@ class Connector:
     keeps_json_null: Callable[[Flow], bool] = staticmethod(lambda _: False)
     # Returns whether release 0.2 may still take over, as during a cluster's upgrade.  It has to read the positions.
     may_roll_back: Callable[[], bool] = staticmethod(lambda: False)
+    # Returns whether the hub has a record with this key in a flow's entity.  Outside a hub, it may have any.
+    has_record: Callable[[Flow, str], bool] = staticmethod(lambda flow, key: True)
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         """Must not connect; do that on first use.  Relative paths in the settings start at `folder`."""

@@ -15,7 +15,9 @@ from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connector_faults import ConnectorBug, describe
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.state import KEY_BYTES_MAX, merged_prefix
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -63,7 +65,14 @@ class Worker:
         """This thread's instance, which is replaced after a failure."""
         if self._connector is None:
             self._connector = connector_with_state(self.pipeline.config, self.system, self.pipeline.state)
+            self._connector.has_record = self._has_record
         return self._connector
+
+    def _has_record(self, flow: Flow, key: str) -> bool:
+        if len(key.encode(errors="replace")) > KEY_BYTES_MAX:
+            return False
+        (row,) = self.pipeline.state.rows.packed(merged_prefix(flow.entity), [key])
+        return read_merged(row).exists
 
     @property
     def stopping(self) -> bool:

@@ -40,7 +40,10 @@ class StoredNotes(Notes):
         return self._rows.get(self._prefix + short_digest(name))
 
     def put(self, name: str, value: Any) -> None:
-        self._rows.put(self._prefix + short_digest(name), value)
+        if value is not None:
+            self._rows.put(self._prefix + short_digest(name), value)
+        elif self.get(name) is not None:
+            self._rows.delete(self._prefix + short_digest(name))
 
 
 def connector_with_state(config: HubConfig, system: str, store: State) -> Connector:

@@ -9,6 +9,7 @@ from uuid import UUID
 import pytest
 
 from tests.hub.connectors.test_postgres import db, delete, put  # noqa: F401
+from tests.hub.connectors.test_similar_keys import assert_the_first_key_keeps_its_row
 from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 pytest.importorskip("psycopg2")
@@ -149,3 +150,22 @@ def test_a_session_that_lost_its_prepared_statement_goes_on(db):
     for name in ("Hat", "Cap", "Fez"):
         assert connector.write(connector.flows[0], [put("A", name=name)])[0].event.data["name"] == name
         connector.db.query("DEALLOCATE ALL")
+
+
+@pytest.mark.parametrize("direction", ["out", "both"])
+@pytest.mark.parametrize(
+    ("column", "held", "other"),
+    [
+        ("citext", "K-1A", "K-1a"),
+        ("text COLLATE any_case", "K-1a", "K-1A"),
+        ("char(4)", "A", "A "),
+        ("char(2)", "A ", "A"),
+        ("int", "007", "7"),
+    ],
+)
+def test_a_write_leaves_the_row_of_a_similar_key_alone(db, column, held, other, direction):
+    db.run(f"""CREATE EXTENSION citext;
+               CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+               CREATE TABLE t (sku {column} PRIMARY KEY, name text)""")
+    connector = db.connector(resource="t", direction=direction)
+    assert_the_first_key_keeps_its_row(connector, lambda: [name for _, name in db.run("SELECT * FROM t")], held, other)

@@ -203,24 +203,6 @@ def test_reading_waits_for_a_mapped_column_that_was_renamed(db):
     assert next(db.stream(0, flow=flow)).events[0].data["name"] == "Hat"
 
 
-@pytest.mark.parametrize(
-    ("column", "held", "other"),
-    [
-        ("TEXT COLLATE NOCASE", "K-1A", "K-1a"),
-        ("TEXT COLLATE RTRIM", "A", "A "),
-        ("INTEGER", "7", "007"),
-        ("REAL", "1.5", "1.50"),
-    ],
-)
-def test_a_write_leaves_the_row_of_a_similar_key_alone(db, column, held, other):
-    db.run(f"CREATE TABLE t (sku {column} PRIMARY KEY, name)")
-    first, second = db.write(put(held, name="held"), put(other, name="other"), resource="t")
-    assert (first.status, second.status) == ("ok", "rejected") and "another key" in second.reason
-    assert db.write(Write(other, {"sku": other}, {}, {}, deleted=True), resource="t")[0].status == "ok"
-    assert db.write(put(held, name="edited"), resource="t")[0].status == "ok"
-    assert db.rows("SELECT CAST(sku AS TEXT), name FROM t") == [(held, "edited")]
-
-
 def test_a_key_is_not_stored_as_another_one(db):
     db.run("CREATE TABLE t (sku INTEGER PRIMARY KEY, name)")
     results = db.write(put("6", name="a"), put("007", name="b"), put("7", name="c"), resource="t")

@@ -46,6 +46,7 @@ from crdtsync.hub.connectors.postgres.rows import passes_as_it_is
 from crdtsync.hub.connectors.postgres.settings import Options, Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.writer import Writer
+from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.spec import Flow, System
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
@@ -99,7 +100,8 @@ class Postgres(Connector):
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         with unavailable_on_error():
             slot = self.publication.slot if self.publication.flows else ""
-            return Writer(self.db, flow, self.flows, slot, self._offset_for(flow) or 0).write(writes)
+            offset = self._offset_for(flow) or 0
+            return Writer(self.db, flow, self.flows, slot, offset, RowOwners(self, flow)).write(writes)
 
     def close(self) -> None:
         self.db.close()

@@ -49,7 +49,10 @@ TABLE = """
                     AND (atttypmod < 0 OR typname IN ('numeric', 'timestamp', 'timestamptz', 'varchar'))
                     FROM pg_type WHERE oid = atttypid),
                 CASE WHEN atttypid = 'varchar'::regtype AND atttypmod >= 0 THEN atttypmod - 4 END,
-                attlen < 0 AND atttypid != 'numeric'::regtype
+                attlen < 0 AND atttypid != 'numeric'::regtype,
+                EXISTS (SELECT FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic)
+                    OR EXISTS (SELECT FROM pg_type t JOIN pg_type base ON base.oid IN (t.oid, t.typbasetype)
+                        WHERE t.oid = atttypid AND base.typname = 'citext')
             ) ORDER BY attnum)
             FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
         (SELECT json_agg(json_build_array(
@@ -77,6 +80,7 @@ class Column:
     scalar: bool  # an array of its type takes the same texts as the column, with the exception of `length_max`
     length_max: int | None  # of a varchar
     unbounded: bool = False  # a value can take megabytes
+    lenient: bool = False  # different texts can be equal in it, as those that differ by case
 
 
 @dataclass

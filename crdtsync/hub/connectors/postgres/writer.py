@@ -25,6 +25,8 @@ from crdtsync.hub.connectors.postgres.database import Database, Transaction
 from crdtsync.hub.connectors.postgres.pgoutput import MARK
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
+from crdtsync.hub.connectors.postgres.similar_keys import SimilarKeys
+from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.spec import Flow
 
@@ -45,7 +47,9 @@ def _by_index(numbered: list[Any]) -> Stored:
 
 
 class Writer:
-    def __init__(self, db: Database, flow: Flow, flows: Sequence[Flow], slot: str, offset: int) -> None:
+    def __init__(
+        self, db: Database, flow: Flow, flows: Sequence[Flow], slot: str, offset: int, owners: RowOwners
+    ) -> None:
         self.db, self.flow, self.slot, self.offset = db, flow, slot, offset
         self.table, self.keys = db.table(flow.resource), sql.key_columns(flow)
         self.source = Source(flow.resource, self.table, flows)
@@ -58,11 +62,12 @@ class Writer:
         self.by_index = self.simple and len(self.keys) == 1 and self.table.columns[self.keys[0]].scalar
         # Only a table that the hub also reads needs the stored forms of its rows.
         self.reads_back = any(other.inbound and other.resource == flow.resource for other in flows)
+        self.similar_keys = SimilarKeys(self.table, self.keys, owners, is_read=self.reads_back)
         self.all_columns = ", ".join(f"t.{quote(name)}" for name in self.table.columns)
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         self.writes = writes
-        results = self._misfits()
+        results = self._misfits() | self.similar_keys.converted(writes)
         everything = list(range(len(writes)))
         results |= self._attempt([index for index in everything if index not in results] if results else everything)
         return [results.get(index, OK) for index in everything] if results else [OK] * len(writes)
@@ -77,7 +82,9 @@ class Writer:
     def _attempt(self, batch: list[int], *, again: bool = True) -> dict[int, Result]:
         try:
             with Transaction(self.db) as transaction:
-                return self._history(transaction, batch) if self.history else self._upsert(transaction, batch)
+                results = self._meeting_other_keys(transaction, batch)
+                rest = [index for index in batch if index not in results] if results else batch
+                return results | (self._history(transaction, rest) if self.history else self._upsert(transaction, rest))
         except psycopg2.Error as error:
             if not (error.pgcode or "").startswith(REFUSALS):
                 raise
@@ -90,6 +97,16 @@ class Writer:
         if len(batch) == 1:
             return {batch[0]: Result("rejected", f"PostgreSQL refused the row: {reason}.")}
         return self._attempt(batch[: len(batch) // 2]) | self._attempt(batch[len(batch) // 2 :])
+
+    def _meeting_other_keys(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+        """The results of the writes that would find the row of another key."""
+        if not self.similar_keys.needs_lookup:
+            return {}
+        keys, found = ", ".join(f"t.{quote(name)}" for name in self.keys), []
+        for rows in self._keys_of(batch):
+            select = f"SELECT v.n, {keys} FROM {rows.relation} JOIN {self.table.rows} t ON {self._joined(rows)}"
+            found += transaction.query(select, as_text=True)
+        return self.similar_keys.compared(self.writes, found, deletes=not self.history)
 
     def _row_sets(self, batch: list[int], rows: Rows) -> Iterator[RowSet]:
         return row_sets(self.db, self.table, self.keys, self.writes, batch, rows)

@@ -22,6 +22,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import checks
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
@@ -83,7 +84,7 @@ class SQLite(Connector):
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         try:
             with self._versioned(flow, self._database.writing) as changes:
-                writer = Writer(changes, flow)
+                writer = Writer(changes, flow, RowOwners(self, flow))
                 results = writer.write(writes)
                 stamp = None if self._is_read(flow) else self._stamps.stamp(changes.db)
                 writer.commit()

@@ -1,7 +1,6 @@
 """Writes the records of a batch one by one, within one transaction.
 
-A key column can take different keys for equal, by its collation or its affinity.  A row belongs to the key that the hub
-would read from it, and a write for any other key leaves it alone.
+A key column can take different keys for equal, by its collation or its affinity.  `RowOwners` decides whose row it is.
 """
 
 from __future__ import annotations
@@ -12,6 +11,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of
@@ -20,7 +20,7 @@ from crdtsync.hub.connectors.sqlite.triggers import same_key
 from crdtsync.hub.spec import Flow
 
 Record = dict[str, Any]
-Key = dict[str, Any]  # the text of each key column
+Key = dict[str, Any]  # has the key's columns
 
 
 class Refused(Exception):
@@ -28,9 +28,9 @@ class Refused(Exception):
 
 
 class Writer:
-    def __init__(self, changes: ChangeTable, flow: Flow) -> None:
+    def __init__(self, changes: ChangeTable, flow: Flow, owners: RowOwners) -> None:
         self._changes, self._db, self._flow, self._table = changes, changes.db, flow, quote(flow.resource)
-        self._layout = layout_of(self._db, flow.resource)
+        self._owners, self._layout = owners, layout_of(self._db, flow.resource)
         sql.require_columns(flow, self._layout.columns)
         keys = self._keys = sql.key_columns(flow)
         equal = " AND ".join(f"{quote(name)} = ?" for name in keys)
@@ -54,44 +54,46 @@ class Writer:
         if reason := sql.unknown_column(self._flow, write, self._layout.columns):
             return Result("rejected", reason)
         try:
-            old, is_taken = self._find(write.key_data)
-            if is_taken and not write.deleted:
-                return Result(
-                    "rejected",
-                    f"The table {self._flow.resource} has a row with another key that it takes for the same. "
-                    "Change one of the two keys, or the type or collation of the key's column.",
-                )
-            self._apply(write, exists=old is not None)
+            old, is_taken = self._find(write, write.key_data)
+            if is_taken:
+                return self._owners.refusal(write)
+            self._apply(write, old)
         except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError) as error:
             reason = f"SQLite refused the row: {error}."
             if not self._db.connection.in_transaction:
                 raise Refused(reason) from None
             return Result("rejected", reason)
-        new, is_taken = self._find(write.key_data)
+        new, is_taken = self._find(write, write.key_data, is_new=old is None and not write.deleted)
         if is_taken and old is None and not write.deleted:
-            raise Refused(
-                f"The table {self._flow.resource} would store this key as another one, as an INTEGER column does with "
-                "007. Change the key, or make its column TEXT."
-            )
+            raise Refused(self._owners.refusal(write).reason)
         return self._result(old, new)
 
-    def _find(self, key: Key) -> tuple[Record | None, bool]:
-        """The row of a key, and whether only the row of another key is in its place."""
-        parts = self._parts(key)
-        rows, spelled = self._db.rows(self._select, *parts), [values.key_text(part) for part in parts]
+    def _find(self, write: Write, key: Key, *, is_new: bool = False) -> tuple[Record | None, bool]:
+        """The write's row under a key, and whether only another key's row is there.  `is_new`: it was just inserted."""
+        given = [values.key_text(key[name]) for name in self._keys]
+        rows = self._db.rows(self._select, *self._parts(key))
+        if len(rows) > 1:  # the column has no unique index, and the row that spells the key exactly comes first
+            rows.sort(key=lambda row: [values.key_text(row[place]) for place in self._key_places] != given)
         for row in rows:
-            if [values.key_text(row[place]) for place in self._key_places] == spelled:
+            held = [row[place] for place in self._key_places]
+            stored = [values.key_text(value) for value in held]
+            parts = zip(given, stored, held, strict=True)
+            is_converted = is_new or all(
+                ours == theirs or isinstance(value, int | float) for ours, theirs, value in parts
+            )
+            if self._owners.allow(write, given, stored, is_converted=is_converted):
                 return values.record(self._layout.columns, row, self._layout.kinds), False
         return None, bool(rows)
 
     def _parts(self, key: Key) -> list[Any]:
         return [key[name] for name in self._keys]
 
-    def _apply(self, write: Write, *, exists: bool) -> None:
-        if exists and write.deleted:
-            self._db.execute(f"DELETE FROM {self._table} WHERE {self._same_key}", self._parts(write.key_data))
-        elif exists:
-            self._update(write.key_data, self._layout.writable(write.changed))
+    def _apply(self, write: Write, old: Record | None) -> None:
+        if old is not None and write.deleted:
+            self._db.execute(f"DELETE FROM {self._table} WHERE {self._same_key}", self._parts(old))
+            self._owners.release([values.key_text(part) for part in self._parts(old)])
+        elif old is not None:
+            self._update(old, self._layout.writable(write.changed))
         elif self._flow.creates and not write.deleted:
             row = self._layout.writable(write.data) | write.key_data
             marks = ", ".join("?" * len(row))
