@@ -16,7 +16,7 @@ from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.gaps import Gaps
-from crdtsync.hub.inbound.quarantine import Quarantine
+from crdtsync.hub.inbound.quarantine import EXTREME, Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.pages import Arrival, Origin
@@ -59,7 +59,7 @@ class Intake:
             last_rows = rows if start + EVENTS_AT_ONCE >= len(events) else None
             try:
                 self._apply_page(page, origin, last_rows)
-            except REFUSED:
+            except (*REFUSED, *EXTREME):
                 self._apply_one_by_one(page, origin)
                 self._apply_page([], origin, last_rows)
 
@@ -94,10 +94,13 @@ class Intake:
         return page
 
     def _apply_one_by_one(self, events: list[Event], origin: Origin) -> None:
-        """Find the events whose records the store refuses, and quarantine those."""
+        """Find the events whose records the store refuses or that have extreme values, and quarantine those."""
         for event in events:
             try:
                 self._apply_page([event], origin)
             except REFUSED as error:
                 refused = dataclasses.replace(event, error=f"The store refuses the record: {error.message}")
                 self._apply_page([refused], origin)
+            except EXTREME:
+                reason = "The event is nested too deeply, or has a number that is too large."
+                self._apply_page([dataclasses.replace(event, error=reason)], origin)

@@ -1,0 +1,100 @@
+"""Events that no flow can use: they are counted and can be found, and they break nothing for the others."""
+
+import json
+import time
+from decimal import Decimal
+
+import pytest
+
+import crdtsync
+from crdtsync.hub import parse, state
+from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors import messages
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.operations import views
+from crdtsync.hub.operations.letters import drop, replay
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from tests.hub.helpers import flow, ready, rows, system, until
+
+FILE = (
+    '[hub]\nlisten = "127.0.0.1:0"\n[entities.item.fields]\nprice = { type = "decimal" }\ntitle = "lww"'
+    + system("shop", "Shop")
+    + flow("shop", "in", 'resource = "items"')
+)
+
+
+def nested(depth):
+    value = []
+    for _ in range(depth):
+        value = [value]
+    return value
+
+
+def odd_events():
+    for depth in (30, 400, 505, 600, 900, 960, 1000, 1020, 5000):
+        deep = "[" * depth + "]" * depth
+        for body in (f'{{"id": "d", "title": {deep}}}', f'{{"id": {deep}}}', f'{{"price": "x", "more": {deep}}}', deep):
+            yield from messages.decode("items", body.encode(), {})
+        yield Event("items", {"id": "d", "title": nested(depth)})
+    values = [
+        float("nan"),
+        Decimal("NaN"),
+        Decimal("Infinity"),
+        Decimal("1e999999999"),
+        "\ud800",
+        {None: 1, True: 2, b"\xff": 3, (1,): 4},
+        object(),
+    ]
+    yield Event("items", {"id": "v", "price": "x", "more": 10**5000})
+    for value in values:
+        yield Event("items", {"id": "v", "price": "x", "more": value})
+        yield Event("items", {"id": value, "title": "x"})
+    for number in ("1e999999999999999999999", "9" * 5000, "1e400"):
+        yield from messages.decode("items", f'{{"id": "n", "price": "x", "more": {number}}}'.encode(), {})
+
+
+def test_no_value_stops_the_flow_or_breaks_a_view(hub, systems):
+    running = ready(hub(FILE))
+    store = running.pipeline.state
+    for event in odd_events():
+        systems["shop"].emit(event)
+    systems["shop"].put("last", "items", title="Lamp")
+    until(lambda: running.node.get("item:last") or any(each["error"] for each in running.workers().values()))
+    assert [each["error"] for each in running.workers().values() if each["error"]] == []
+    ids = [letter["id"] for letter in rows(running, state.DEAD_LETTERS)]
+    assert len(ids) > 30
+    replay(store, ids, wait=20)
+    for view in views.VIEWS.values():
+        json.dumps(list(view(store)), allow_nan=False, indent=1, ensure_ascii=False).encode()
+    letters = list(views.dead_letters(store))
+    assert "nested too deeply to show" in json.dumps(letters)
+    assert drop(store, [letter["id"] for letter in letters]) == len(letters)
+
+
+@pytest.fixture
+def pipeline(systems):
+    with crdtsync.open(None) as node:
+        yield Pipeline(node, parse(FILE))
+
+
+def test_a_quarantined_event_is_found_by_its_record(pipeline):
+    events = [
+        Event("items", {"id": "A", "price": "cheap"}),
+        Event("items", {"id": "A"}, error="The row is damaged."),
+        Event("items", {"id": "B", "price": "cheap"}),
+    ]
+    Intake(pipeline, "shop").apply(events, Origin("poll", time.time()))
+    found = views.source_events(pipeline.state, record="item:A")
+    assert [(row["status"], row["records"]) for row in found] == [("quarantined", ["item:A"])] * 2
+
+
+def test_an_event_without_a_flow_is_counted_and_its_resource_is_logged_once(pipeline, caplog):
+    intake = Intake(pipeline, "shop")
+    for _ in range(3):
+        intake.apply([Event("itmes", {"id": "A"}), Event("items", {"id": "B"})], Origin("poll", time.time()))
+    assert pipeline.stats.totals().outcomes["shop", "in", "ignored"] == 3
+    assert [record.message for record in caplog.records if "no inbound flow" in record.message] == [
+        "shop: no inbound flow has the resource 'itmes', so its events are ignored. If they are wanted, add a flow or "
+        "correct its `resource`."
+    ]
