@@ -7,6 +7,7 @@
 | `backfills`  | reads all records of a flow                                         |
 | `webhooks`   | answers webhooks, once their events are in the system's inbox       |
 | `inbox`      | takes events and requests from the inbox                            |
+| `deletions`  | confirms a webhook's deletions by a read                            |
 | `arrivals`   | dates a page's events, and recognises repeats                       |
 | `intake`     | runs a page through the stages                                      |
 | `express`    | a compiled shortcut through them, for a database's ordinary changes |

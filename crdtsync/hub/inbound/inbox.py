@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub import codec
 from crdtsync.hub.connector import Event
+from crdtsync.hub.inbound import deletions
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.streams import Poller
@@ -41,7 +42,7 @@ class InboxReader:
                     return
                 if entries:
                     started, receiving = time.monotonic(), pipeline.receiving_cpu
-                    self._take([entry for _, entry in entries])
+                    self._take(worker, [entry for _, entry in entries])
                     reader.done(entries)
                     worker.succeeded()
                     worker.yield_to_critical()
@@ -49,7 +50,7 @@ class InboxReader:
                     if took > BURST_PROBE / 4 and pipeline.receiving_cpu > receiving:
                         yield_to_receiver(pipeline, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
 
-    def _take(self, entries: list[dict[str, Any]]) -> None:
+    def _take(self, worker: Worker, entries: list[dict[str, Any]]) -> None:
         """Apply the inbox's entries, consecutive webhooks as one page."""
         pages: list[tuple[Origin, list[Event]]] = []
         size = 0
@@ -66,12 +67,14 @@ class InboxReader:
                     pages.append((origin, events))
                 size += len(codec.pack([event.data for event in events]))
             if size > PAGE_BYTES:
-                self._apply(pages)
+                self._apply(worker, pages)
                 pages, size = [], 0
-        self._apply(pages)
+        self._apply(worker, pages)
 
-    def _apply(self, pages: list[tuple[Origin, list[Event]]]) -> None:
+    def _apply(self, worker: Worker, pages: list[tuple[Origin, list[Event]]]) -> None:
         for origin, events in pages:
+            if any(map(deletions.may_be_outdated, events)):
+                events = deletions.confirmed(events, worker.connector, worker.flows)
             self._intake.apply(events, origin)
 
     def _events_of(self, entry: dict[str, Any]) -> tuple[Origin, list[Event]]:

@@ -1,9 +1,12 @@
 """WooCommerce through a running hub."""
 
+import base64
+import hmac
 import time
 from decimal import Decimal
 
 import pytest
+import urllib3
 
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.woocommerce import WooCommerceStandIn
@@ -93,6 +96,24 @@ def test_webhooks_alone(hub, shop):
     until(lambda: node.map(f"customer:{ann}").value.get("first_name") == "Ann", SECONDS)
     shop.delete("TEA")
     until(lambda: not list(node.keys("product:")), SECONDS)
+
+
+def test_a_late_webhook_does_not_delete_a_product_that_was_restored(hub, shop):
+    for sku in ("TEA", "JAM"):
+        shop.add_product(sku, "Food", "4.50", 1)
+    running = hub(hub_file(shop.settings | {"poll_interval": 3600}, PRODUCTS | {"direction": "in"}))
+    until(lambda: len(list(running.node.keys("product:"))) == 2, SECONDS)
+    shop.delete("TEA")
+    shop.restore("TEA")
+    shop.delete("JAM")
+    for number in sorted(shop.shop.posts["product"]):
+        body = b'{"id": %d}' % number
+        signature = base64.b64encode(hmac.digest(shop.webhook_secret.encode(), body, "sha256")).decode()
+        headers = {"x-wc-webhook-topic": "product.deleted", "x-wc-webhook-signature": signature}
+        with urllib3.PoolManager() as pool:
+            assert pool.request("POST", f"http://{running.address}/hooks/woo", body=body, headers=headers).status == 200
+    until(lambda: running.node.get("product:JAM") is None, SECONDS)
+    assert list(running.node.keys("product:")) == ["product:TEA"]
 
 
 def test_stock_and_prices_survive_faults_an_outage_and_a_restart(hub, shop):
