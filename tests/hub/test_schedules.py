@@ -15,6 +15,7 @@ from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
 
 SEEDS = 200
 NEW_IN_A_SHOP = {"new", "turns", "coarse", "compares", "log", "kills", "lossy"}
+CROWDED_SECONDS = (673, 947, 949, 1200)  # seeds in which a repeated creation meets edits of the same second
 
 
 @pytest.fixture
@@ -39,9 +40,44 @@ def test_every_schedule_ends_as_the_policies_say(schedules, first):
 
 
 def test_a_new_record_keeps_its_edits_through_kills(schedules):
-    """Beyond these seeds, about 3 in 1,000 meet a limit that the guide lists: `sum`, or a crowded second."""
-    for schedule in schedules(range(SEEDS), NEW_IN_A_SHOP):
+    for schedule in schedules([*range(SEEDS), *CROWDED_SECONDS], NEW_IN_A_SHOP):
         schedule.run()
+
+
+@pytest.mark.long
+def test_a_new_record_keeps_its_edits_in_many_more_schedules(schedules):
+    for schedule in schedules(range(SEEDS, 1501), NEW_IN_A_SHOP):
+        schedule.run()
+
+
+def test_a_repeat_does_not_overwrite_a_number_or_a_list_that_was_edited(schedules):
+    """It overwrites a text that may be the shop's form of its own.  Other values have no such form."""
+    (schedule,) = schedules([0], {"coarse", "log", "compares"})
+    erp, _, woo = schedule.systems
+    erp.change({"title": "created"})
+    schedule.deliver(erp)
+    kill_before_the_response(schedule, woo)
+    woo.change({"views": 1, "tags": ["new"]})
+    for _ in range(3):
+        schedule.complete_write(woo, answered=True)
+        assert (woo.record["views"], woo.record["tags"]) == (1, ["new"])
+    schedule.finish()
+    assert (erp.record["title"], erp.record["views"], erp.record["tags"]) == ("created", 1, ["new"])
+
+
+def test_an_edit_to_the_written_value_counts_once_the_repeats_leave_its_field_alone(schedules):
+    for schedule in schedules([949]):
+        schedule.run()
+
+
+def test_a_shops_form_of_an_unanswered_write_is_not_passed_on(schedules):
+    schedule, _, _ = created_in_the_erp(schedules)
+    woo = schedule.systems[2]
+    schedule.clock.now += 2
+    kill_before_the_response(schedule, woo)
+    assert schedule.continue_write(woo)  # the repeat is planned
+    schedule.take(woo, [woo.read()], "inbox")
+    assert (woo.record["title"], schedule.stored["title"]) == ("CREATED", "created")
 
 
 def test_dating_edits_by_their_version_alone_is_found(schedules, monkeypatch):

@@ -22,6 +22,8 @@ class Intent(Struct, array_like=True):
     failed: bool = False  # an attempt went unanswered
     restored: list[str] = []  # fields in which it writes the system's own last edit back
     found: Found = {}  # by the last two repeats that the system refused
+    # Fields that a repeat leaves alone because the system has certainly edited them, with the version that showed it.
+    yielded: dict[str, Version] = {}
 
     @property
     def creates(self) -> bool:
@@ -30,6 +32,20 @@ class Intent(Struct, array_like=True):
     @property
     def deletes(self) -> bool:
         return self.values.get(EXISTS) is False
+
+    @property
+    def until(self) -> dict[str, Version]:
+        """The last version in which a field can have been written.  A creation writes all if the record is gone."""
+        return {} if self.creates else self.yielded
+
+    def sent(self, values: Snapshot) -> Snapshot:
+        """Those of the values whose fields the next attempt changes in a record that exists."""
+        return {name: value for name, value in values.items() if name not in self.yielded} if self.yielded else values
+
+    def pass_obstacles(self, obstacles: Snapshot, version: Version) -> None:
+        """Let the next repeat overwrite texts, to learn the system's form of its own.  Any other value is an edit."""
+        self.known |= obstacles
+        self.yielded |= {name: version for name, value in obstacles.items() if not isinstance(value, str)}
 
     def note_refusal(self, state: Snapshot) -> None:
         """A repeat was refused.  Note the values in `state` that may have replaced those of an earlier attempt."""
@@ -40,7 +56,8 @@ class Intent(Struct, array_like=True):
 
     def obstacles(self, state: Snapshot, rules: Rules) -> Snapshot:
         """The values that made a repeat stale, if the record may hold the stored form of an earlier attempt."""
-        differing = {name: state[name] for name in self.known if name in state and state[name] != self.values[name]}
+        known = self.sent(self.known)
+        differing = {name: state[name] for name in known if name in state and state[name] != self.values[name]}
         if not any(isinstance(value, str) for value in differing.values()):
             return {}
         return {

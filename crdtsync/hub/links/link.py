@@ -184,7 +184,7 @@ class Link(Struct, array_like=True):
         self.known = summary.likeliest()
         if intent is not None and EXISTS not in intent.values and not self.exists:
             # A repeat of the update would bring deleted data back.
-            history.writes.append(OwnWrite(intent.since, self.version, intent.values, {}))
+            history.writes.append(OwnWrite(intent.since, self.version, intent.values, {}, until=intent.until))
             self.intent = None
         return edited
 
@@ -253,7 +253,7 @@ class Link(Struct, array_like=True):
             intent.note_refusal(after)
             if version is not None and (obstacles := intent.obstacles(after, rules)):
                 # Only a repeat that is applied shows whether these are edits.  If they are, they are written back then.
-                intent.known |= obstacles
+                intent.pass_obstacles(obstacles, version)
                 self._history().add_response(version, time, after, None)
                 return self._recompute(rules)
         stored = _stored_values(intent, after, applied)
@@ -286,7 +286,9 @@ class Link(Struct, array_like=True):
             history.writes.append(OwnWrite(intent.since, high, ours, {}, opaque=[EXISTS]))
             ours = {**(state or {}), **ours}  # with the defaults that the system has filled in
         times = {name: intent.times[name] for name in stored}
-        history.writes.append(OwnWrite(intent.since, high, ours, times, restored=intent.restored, found=intent.found))
+        history.writes.append(
+            OwnWrite(intent.since, high, ours, times, [], intent.restored, intent.found, intent.until)
+        )
         if state is not None and version is not None:
             earlier = {EXISTS: False} if intent.creates else {**intent.known, EXISTS: True}
             recognisable = len(earlier) > 1 or high <= intent.since
@@ -319,8 +321,9 @@ _decode_link = codec.decoder(Link)
 
 def _stored_values(intent: Intent, after: Snapshot, applied: bool) -> Snapshot:
     """The values of a write that the system has taken, in the system's form.  `after` is its record after the write."""
+    shown = {name: value for name, value in intent.values.items() if after.get(name, UNKNOWN) == value}
     if not applied:
-        return {name: value for name, value in intent.values.items() if after.get(name, UNKNOWN) == value}
+        return shown
     if after.get(EXISTS) is False and not intent.deletes:
         return {}  # the record was deleted meanwhile
-    return {name: after.get(name, value) for name, value in intent.values.items()}
+    return shown | {name: after.get(name, value) for name, value in intent.sent(intent.values).items()}

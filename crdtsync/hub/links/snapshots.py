@@ -96,13 +96,14 @@ class OwnWrite(Struct, array_like=True):
     opaque: list[str] = []
     restored: list[str] = []  # fields whose values the system had itself in version `low`
     found: Found = {}  # see `Intent.found`
+    until: dict[str, Version] = {}  # see `Intent.until`
 
     @classmethod
     def unanswered(cls, intent: Intent) -> OwnWrite:
         """While the first attempt is under way, changes of its fields wait for the response to explain them."""
         opaque = [name for name in intent.values if not intent.failed or (name == EXISTS and intent.creates)]
         low = math.nextafter(intent.since, math.inf) if opaque else intent.since
-        return cls(low, math.inf, intent.values, intent.times, opaque, intent.restored)
+        return cls(low, math.inf, intent.values, intent.times, opaque, intent.restored, until=intent.until)
 
     def found_instead(self) -> Snapshot:
         """For each field, the last value other than its own that a refused repeat of this write found."""
@@ -118,9 +119,6 @@ class OwnWrite(Struct, array_like=True):
             if name not in self.times or moment.version <= self.low:
                 return time
             written = self.times[name]
-        if self.high == math.inf and _alike(new, self.values[name]):
-            # Probably the system's form of the unanswered write.  It must not beat newer edits until that is known.
-            return min(time, max(written, INITIAL) + TICK)
         if name != EXISTS and old is not None and old == self.values[name]:  # it has replaced the written value
             return max(time, written + TICK)
         # A time in whole seconds does not show whether the edit came before or after a value from the same second.
@@ -129,10 +127,14 @@ class OwnWrite(Struct, array_like=True):
 
     def explains(self, name: str, value: Any, version: Version, final: bool) -> bool:
         """Whether a change can be this write's doing.  A `final` snapshot is known to be the last of its version."""
+        if version > self.until.get(name, math.inf):
+            return False
         if name in self.values and self.values[name] == value:
             return version > self.low or name not in self.restored
         if name == EXISTS or self.ended(version, final):
             return False
+        if self.high == math.inf and version > self.low and _alike(value, self.values.get(name)):
+            return True  # probably the system's form of the unanswered write; the response will tell
         return name in self.opaque or (EXISTS in self.opaque and not (value and name in self.values))
 
     def ended(self, version: Version, final: bool) -> bool:

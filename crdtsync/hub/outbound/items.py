@@ -56,9 +56,9 @@ def item_for_intent(mapper: Mapper, key: str, record: Published, intent: Intent,
     """For a two-way flow.  `ref` is the system's address of the record, or None to look it up by its key."""
     changed = fields_of(intent.values)
     values = None if intent.values.get(EXISTS) is False else mapper.select(record.values) | changed
-    item = item_for(mapper, key, record, values, changed)
+    item = item_for(mapper, key, record, values, intent.sent(changed))
     if item is not None:
         item.intent, item.write.id, item.write.ref = intent, intent.id, ref
         if intent.known and not item.error:
-            item.write.known = mapper.shape(intent.known)
+            item.write.known = mapper.shape(intent.sent(intent.known))
     return item
