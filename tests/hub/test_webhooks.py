@@ -34,7 +34,7 @@ def test_a_webhook_is_on_disk_before_its_answer_and_waits_while_the_flow_is_paus
     running = ready(hub(text("inbox_max = 3")))
     node, synced = running.node, []
     running.pipeline.state.rows.put(state.PAUSED + "shop.item", {})
-    until(lambda: {w["state"] for name, w in running.workers().items() if name.endswith("/shop")} == {"paused"})
+    until(lambda: {running.workers()[f"{kind}/shop"]["state"] for kind in ("stream", "scan", "inbox")} == {"paused"})
     sync = type(node).sync
     monkeypatch.setattr(type(node), "sync", lambda self: (sync(self), synced.append(len(queued(running)))))
     for number in range(3):
