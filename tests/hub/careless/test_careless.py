@@ -1,0 +1,44 @@
+"""Whatever the administrator does, every system ends up right, and no row that should exist is ever deleted."""
+
+import os
+from contextlib import ExitStack, closing
+
+import pytest
+
+from tests.hub.careless.databases import Host, Postgres, Sqlite
+from tests.hub.careless.hub import Hub, hub_file
+from tests.hub.careless.schedule import Schedule
+from tests.hub.careless.stores import Cache, Search
+from tests.hub.careless.trial import Trial
+from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
+from tests.hub.servers.redis import redis_server  # noqa: F401
+
+QUICK = (0, 1)
+
+
+def seeds():
+    if not (chosen := os.environ.get("CARELESS_SEEDS")):
+        return [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in range(100)]
+    ranges = [part.split("-") for part in chosen.split(",")]
+    return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
+
+
+@pytest.fixture(scope="module")
+def hosts():
+    with closing(Host()) as erp, closing(Host()) as mirror:
+        yield {"erp": erp, "mirror": mirror}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds())
+def test_every_system_ends_up_right(seed, tmp_path, hosts, redis_server, opensearch_server):  # noqa: F811
+    schedule, systems = Schedule(seed), {}
+    with ExitStack() as stack:
+        for name, kind in schedule.kinds.items():
+            database = Postgres(name, hosts[name]) if kind == "postgres" else Sqlite(name, tmp_path)
+            systems[name] = stack.enter_context(closing(database))
+        systems["cache"] = stack.enter_context(closing(Cache(redis_server)))
+        systems["search"] = stack.enter_context(closing(Search(opensearch_server, tmp_path.name.lower())))
+        hub = Hub(tmp_path, hub_file(schedule, systems))
+        stack.callback(hub.kill)
+        Trial(schedule, systems, hub).run()
