@@ -437,3 +437,34 @@ def test_a_pass_rests_for_nineteen_times_its_work(monkeypatch):
     monkeypatch.undo()
     shared = budget.Budget()
     assert (shared.spend(100, 0.1), shared.spend(101, 0.1), shared.spend(200, 0.1)) == (102, 104, 202)
+
+
+@pytest.mark.parametrize("side", ["erp", "hub"])
+@pytest.mark.parametrize("editor", ["erp", "branch"])
+def test_the_hubs_write_to_a_restored_row_does_not_decide_about_its_other_fields(start, systems, editor, side):
+    running, erp, cache = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["cache"]
+    systems[editor].put("01", price=50)
+    settle(running, systems)
+    erp.records["", "01"]["price"] = 1
+    report_gap(erp, "restored")
+    conflict = question(running)
+    systems["branch"].put("01", name="Desk")
+    until(lambda: erp.get("01", "name") == "Desk")
+    settle(running, systems)
+    assert (erp.get("01", "price"), cache.get("01", "price")) == (1, 50)
+    actions.resolve(running.pipeline.state, conflict["id"], side=side, by="dana", reason="It is right.")
+    expected = {"id": "01", "name": "Desk", "price": 1 if side == "erp" else 50}
+    until(lambda: erp.get("01") == cache.get("01") == systems["branch"].get("01") == expected)
+    await_healthy(running)
+
+
+@pytest.mark.parametrize("system_name", ["erp", "cache"])
+def test_large_values_are_verified_and_repaired(start, systems, system_name):
+    running, first, second = start(), "a" * 300_000, "b" * 300_000
+    systems["erp"].put("01", name=first)
+    until(lambda: systems["cache"].get("01", "name") == first)
+    await_passes(running, system_name)
+    assert verification(running, system_name)["repaired"] == 0
+    systems[system_name].records["", "01"]["name"] = second
+    until(lambda: systems["cache"].get("01", "name") == (second if system_name == "erp" else first))
+    await_healthy(running)

@@ -7,6 +7,7 @@ The rules for one record in one system are in `links/`.  This package applies th
 | `stage`     | gives each reading to the reader of its flow                       |
 | `records`   | finds a reading's records, and shows its snapshot to their links   |
 | `overlaps`  | tells apart the rows of a system that have one key for a while     |
+| `restores`  | keeps echoes from passing on what a restore has reverted           |
 | `settled`   | a compiled shortcut for settled records                            |
 | `movements` | posts the lines of a document, such as an order, to ledgers        |
 | `aliases`   | finds records by a system's own ids, for events that carry no key  |

@@ -6,7 +6,7 @@ import logging
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.edits import aliases
+from crdtsync.hub.edits import aliases, restores
 from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
@@ -125,6 +125,8 @@ class RecordReader:
         """Returns whether the snapshot has edits."""
         route, event = self._route, arrival.event
         link = self._link(work, record, snapshot, own=event.own)
+        if event.own and restores.is_undecided(work, route):
+            snapshot = restores.without_reverted(snapshot, link, record)
         baseline = self._is_baseline(record, link, arrival)
         if baseline:
             self._assume_totals(record, link, snapshot)

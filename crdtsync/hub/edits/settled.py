@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import compiled
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.edits import restores
 from crdtsync.hub.links.edit import IGNORED
 from crdtsync.hub.logs.change_log import PackedChange
 from crdtsync.hub.mapping.validation import Validator
@@ -44,7 +45,7 @@ class SettledEdits:
     def reader(self, work: Work) -> SettledReader | None:
         """For one page, whose records and maps are loaded.  None if the flow's records are not settled."""
         records = work.entity(self.entity)
-        if records.settled is None or self._route.flow.dry_run:
+        if records.settled is None or self._route.flow.dry_run or restores.is_undecided(work, self._route):
             return None
         self._has_rivals = self._route.two_way or len(records.layout.links) > 1
         is_valid = partial(self._is_valid, work) if self._validator.needed else None

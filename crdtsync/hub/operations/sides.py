@@ -6,12 +6,14 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import astuple, replace
 
-from crdtsync.hub import expressions, state
+from crdtsync.hub import codec, expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.links.link import Link
+from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.operations.sameness import same
 from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pieces import Reference
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.settled import Creation, Settled
 from crdtsync.hub.records.stored import is_settled, read_published
@@ -210,7 +212,7 @@ class Target(Side):
                 "differing",
                 name,
                 None if found is expressions.MISSING else found,
-                expected,
+                _in_short(expected),
                 anywhere or name in personal,
             )
             for name, (found, expected) in pairs.items()
@@ -221,3 +223,9 @@ class Target(Side):
         if kind == "invalid":
             return "Records that the flow cannot map are not delivered. See the dead letters."
         return "" if merged.version else "Extra records that the hub has never had are left alone."
+
+
+def _in_short(value: Any) -> Any:
+    """A page of a target that lacks its large values must not bring them all into memory."""
+    packed = codec.pack(value)
+    return value if len(packed) <= RECORD_BYTES_MAX else Reference.to(packed).text(encrypted=False)
