@@ -276,6 +276,10 @@ class Connector:
         """
         return self.can("scan")
 
+    def proves_absence(self, flow: Flow) -> bool:
+        """False if `scan` probably lists all records, but nothing says so.  A person then confirms every deletion."""
+        return True
+
     def expires(self, flow: Flow) -> bool:
         """Whether a target drops records by design, as a cache does.  Missing ones are then no drift.  May connect."""
         return False

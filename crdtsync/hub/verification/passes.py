@@ -226,9 +226,8 @@ class Pass:
         comparison, counts = self._comparison, self.counts
         counts.records += len(vanished)
         counts.different += len(vanished)
-        answer = self.questions.about_vanished(
-            list(vanished), is_doubtful=not comparison.read or comparison.may_be_keyless()
-        )
+        is_certain = comparison.read and not comparison.may_be_keyless() and self._connector.proves_absence(self._flow)
+        answer = self.questions.about_vanished(list(vanished), is_doubtful=not is_certain)
         if answer == "keep":
             for keys in chunks(vanished, KEYS_AT_ONCE):
                 self.repairs.overrule(comparison.expected(keys))

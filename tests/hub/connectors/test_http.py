@@ -13,8 +13,10 @@ from cloudevents.core.bindings import http as binding
 from cloudevents.core.v1.event import CloudEvent
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub import state
 from crdtsync.hub.connector import Request, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import sign
+from crdtsync.hub.verification import budget
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from tests.hub.connectors.messaging import (
     RETRY_SOON,
@@ -252,6 +254,37 @@ def test_a_scan_follows_the_pages_and_resumes(api, connect, style, options):
     assert [event.data for event in first.events + rest] == records
     seen = {(request.path, request.query["all"], request.headers["authorization"]) for request in api.requests}
     assert seen == {("/api/items", "1", "Bearer api-token")}
+
+
+@pytest.mark.parametrize(
+    ("options", "is_verified"),
+    [
+        ('path = "items"', True),
+        ('path = "items?per_page=50&page=1&sort=id"\npaging = "page"', True),
+        ('path = "items?page=2"\npaging = "page"', False),
+        ('path = "items?page=1"', False),
+        ('path = "items?status=open"', False),
+        ('path = "items?status=any"\ncomplete = true', True),
+        ('path = "items"\ncomplete = false', False),
+    ],
+)
+def test_a_listing_that_may_be_filtered_is_not_verified(api, connect, options, is_verified):
+    source = connect(text(api.settings, flow("in", "items", options)))
+    assert source.lists_records(source.flows[0]) is is_verified
+
+
+@pytest.mark.parametrize("complete", [True, False])
+def test_an_unlisted_record_is_deleted_only_if_the_listing_is_declared_complete(hub, api, complete):
+    origin = PolledApi(api)
+    origin.put("A", "Lamp", 1)
+    origin.put("B", "Desk", 2)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(budget, "PAGE_PAUSE", 0)
+        node = hub(ENTITY + origin.toml + "\nverify_every = 0.1\n" + "complete = true" * complete).node
+        until(lambda: len(items(node)) == 2, SECONDS)
+        del origin.records["B"]
+        until(lambda: "B" not in items(node) or list(node.keys(state.OPEN_CONFLICTS)), SECONDS)
+    assert list(items(node)) == (["A"] if complete else ["A", "B"])
 
 
 def test_a_poll_overlaps_and_advances_only_at_its_end(api, connect):

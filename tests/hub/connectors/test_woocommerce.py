@@ -341,3 +341,10 @@ def test_credentials_over_https(connect, query_auth):
     assert ("consumer_key=ck_1&consumer_secret=cs_2" in url) == query_auth
     assert headers.get("Authorization") == (None if query_auth else "Basic Y2tfMTpjc18y")
     assert "cs_2" not in str(raised.value)
+
+
+def test_an_order_that_no_listing_shows_is_gone_only_if_the_shop_says_so(shop, connect, monkeypatch):
+    woo, order = connect(ORDERS), shop.sell({"TEA": 1})
+    monkeypatch.setattr(woo.api, "by_id", lambda *_: {})
+    assert [event.deleted for event in woo.fetch(woo.flows[0], [[0, order], [0, order + 100]])] == [False, True]
+    assert not woo.lists_records(woo.flows[0])

@@ -97,7 +97,13 @@ class Http(Connector):
         yield Page([], since)
 
     def lists_records(self, flow: Flow) -> bool:
-        return self.can("scan") and bool(flow.options.path)
+        if not (flow.inbound and flow.options.path):
+            return False
+        return bool(not flow.options.may_filter if flow.options.complete is None else flow.options.complete)
+
+    def proves_absence(self, flow: Flow) -> bool:
+        """An API may list only recent records, or have pages that `paging` does not follow."""
+        return bool(flow.options.complete)
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         poller = Poller(self.client, self.settings, flow)

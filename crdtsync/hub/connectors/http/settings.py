@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from typing import Annotated, Literal
-from urllib.parse import urlsplit, urlunsplit
+from urllib.parse import parse_qsl, urlsplit, urlunsplit
 
 from crdtsync.hub import expressions
 from crdtsync.hub.connectors.descriptions import about
@@ -13,6 +13,10 @@ from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
+
+# Query parameters about the size, order or shape of a page, without their punctuation.
+NOT_FILTERS = {"limit", "perpage", "pagesize", "size", "sort", "order", "orderby", "fields", "expand", "format"}
+FIRST_PAGES = {"page": ("0", "1"), "offset": ("0",)}
 
 
 class HttpSettings(Table, kw_only=True):
@@ -97,6 +101,17 @@ class HttpOptions(Table, kw_only=True):
     page_param: Annotated[
         str, about("The query parameter for the cursor, page number or offset.", default="as `paging`")
     ] = ""
+    complete: Annotated[
+        bool | None,
+        about("Polling: whether `path` lists every record. See [Absent records](#absent-records).", default="unknown"),
+    ] = None
+
+    @property
+    def may_filter(self) -> bool:
+        """Whether the query of `path` has a parameter that may select records, or start after the first page."""
+        query = parse_qsl(self.path.partition("?")[2], keep_blank_values=True)
+        paging = {(self.page_param or self.paging, first) for first in FIRST_PAGES.get(self.paging, ())}
+        return any(re.sub(r"\W|_", "", name.lower()) not in NOT_FILTERS for name, _ in set(query) - paging)
 
     def __post_init__(self) -> None:
         for expression in filter(None, (self.updated_field, self.records, self.next)):

@@ -133,6 +133,9 @@ class WooCommerce(Connector):
             self._reactivate()
             yield from reader.poll(self.api, self.resources, position)
 
+    def lists_records(self, flow: Flow) -> bool:
+        return self.can("scan") and not flow.movements  # for those, `scan` reaches back only as far as `history`
+
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         return reader.scan(self.api, flow, position)
 

@@ -69,10 +69,24 @@ def fetch(api: Api, resource: str, refs: Iterable[Any]) -> list[Event]:
         if not parent_id or parent_id in parents:
             items = api.by_id(path_of(resource, parent_id), numbers, QUERIES[resource])
             found |= {(parent_id, n): translate(resource, item, parents.get(parent_id)) for n, item in items.items()}
+    for ref in refs if resource == "orders" else ():
+        if ref not in found and (order := _unlisted_order(api, ref[1])):
+            found[ref] = translate(resource, order)
     events = [found.get(ref) or deletion(resource, ref[1], parent=ref[0]) for ref in refs]
     for event in events:
         event.current = True
     return events
+
+
+def _unlisted_order(api: Api, number: int) -> Item | None:
+    """A listing can leave out orders by their status, such as drafts and those with a status of a plugin."""
+    try:
+        order: Item = api.call("GET", f"orders/{number:d}")
+    except Refused as error:
+        if is_gone(error.code):
+            return None
+        raise
+    return order
 
 
 def path_of(resource: str, parent_id: int) -> str:
