@@ -17,10 +17,11 @@ from types import FrameType
 from typing import Any
 
 from crdtsync.hub import codec
-from crdtsync.hub.connector import Connector, Event, Page, Receipt, Result, Write
+from crdtsync.hub.connector import Backlog, Connector, Event, Gap, Page, Range, Receipt, Result, Write
 from crdtsync.hub.packed import PackedEvent
 
 STATUSES = ("ok", "retry", "rejected", "stale")
+GAP_KINDS = ("lost", "emptied", "restored")
 STORABLE = "None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts"
 
 _NUMBER_OR_NONE = frozenset({int, float, type(None)})
@@ -86,6 +87,24 @@ def check_page(page: Any, method: str) -> None:
             ) from None
     if not _is_number_or_none(page.total):
         raise ConnectorBug(f"`{method}` yielded a Page whose {_wrong('total', page.total, 'an int or None')}")
+    if fault := _gaps_fault(page.gaps) or _backlog_fault(page.backlog) or _blocked_fault(page.blocked):
+        raise ConnectorBug(f"`{method}` yielded a Page whose {fault}")
+
+
+def check_range(found: Any, after: Any, until: Any, known: str) -> None:
+    """Raise ConnectorBug unless `read_range` may return this for these arguments."""
+    if not isinstance(found, Range):
+        raise ConnectorBug(f"`read_range` returned {_kind(found)}. It must return a Range(end, checksum, events).")
+    if found.events is not None:
+        _check_events(found.events, "`read_range` returned a Range whose `events` is", "`read_range` returned")
+    if fault := _range_fault(found, after, until, known):
+        raise ConnectorBug(f"`read_range` returned a Range whose {fault}")
+
+
+def check_epoch(epoch: Any) -> None:
+    """Raise ConnectorBug unless `epoch` may return this."""
+    if not isinstance(epoch, str):
+        raise ConnectorBug(f"`epoch` returned {_kind(epoch)}. It must return a str.")
 
 
 def check_events(events: Any, method: str) -> None:
@@ -154,6 +173,64 @@ def _normalise(event: Event) -> None:
         event.time = float(event.time)
     for name in _OPTIONAL_TEXTS:
         setattr(event, name, getattr(event, name) or "")
+
+
+def _gaps_fault(gaps: Any) -> str:
+    if not _is_list(gaps):
+        return _wrong("gaps", gaps, "a list of Gap objects")
+    for gap in gaps:
+        if fault := _gap_fault(gap):
+            return fault
+    return ""
+
+
+def _gap_fault(gap: Any) -> str:
+    if not issubclass(type(gap), Gap):
+        return f"`gaps` has {_kind(gap)} in place of a Gap. Use Gap(reason)."
+    if not (isinstance(gap.reason, str) and gap.reason):
+        return "Gap has no text as its `reason`. Operators see it, so say what has happened."
+    if gap.kind not in GAP_KINDS:
+        return 'Gap has a `kind` that is none of "lost", "emptied" and "restored".'
+    if not isinstance(gap.resource, str):
+        return _wrong("Gap.resource", gap.resource, 'a str, or "" for all')
+    return ""
+
+
+def _backlog_fault(backlog: Any) -> str:
+    if backlog is None:
+        return ""
+    if not issubclass(type(backlog), Backlog):
+        return _wrong("backlog", backlog, "a Backlog or None")
+    if not (isinstance(backlog.size, int) and backlog.size >= 0):
+        return _wrong("Backlog.size", backlog.size, "an int that is not negative")
+    if not isinstance(backlog.unit, str):
+        return _wrong("Backlog.unit", backlog.unit, 'a str, such as "messages"')
+    if not (backlog.seconds is None or (isinstance(backlog.seconds, int | float) and backlog.seconds >= 0)):
+        return _wrong("Backlog.seconds", backlog.seconds, "a number of seconds that is not negative, or None")
+    return ""
+
+
+def _blocked_fault(blocked: Any) -> str:
+    if blocked is None:
+        return ""
+    if isinstance(blocked, Mapping) and all(isinstance(text, str) for item in blocked.items() for text in item):
+        return ""
+    return _wrong("blocked", blocked, "a dict from the name of a flow to a reason as text, or None")
+
+
+def _range_fault(found: Any, after: Any, until: Any, known: str) -> str:
+    """Any of these would make the hub skip records, take them for deleted, or never come to an end."""
+    if not (isinstance(found.checksum, str) and found.checksum):
+        return _wrong("checksum", found.checksum, "a str that is not empty")
+    if found.events is None and found.checksum != known:
+        return "`events` is None, although its checksum is not the known one. An empty range has an empty list."
+    if found.end == until:
+        return ""
+    if found.events is None:
+        return "`events` is None, although it is cut short. Return its events, even if the checksum is the known one."
+    if found.end is None or found.end == after:
+        return "`end` does not follow `after`. It is `until`, or the position of the last record if more follow."
+    return ""
 
 
 def _response_fault(receipt: Any) -> str:

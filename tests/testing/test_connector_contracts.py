@@ -8,7 +8,7 @@ from datetime import datetime
 
 import pytest
 
-from crdtsync.hub import Connector, Event, Page, Problem, Result, Unavailable
+from crdtsync.hub import Connector, Event, Gap, Page, Problem, Range, Result, Unavailable
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.connectors.harness import Harness
 
@@ -22,6 +22,7 @@ class Memory:
     def __init__(self, connector, direction):
         Memory.current = self
         self.records, self.log, self.down, self.acknowledged, self.lock = {}, [], False, 0, threading.RLock()
+        self.losses = 0
         self.toml = f"""
             [systems.memory]
             type = "{__name__}:{connector.__name__}"
@@ -65,6 +66,16 @@ class Memory:
         yield
         self.down = False
 
+    @contextmanager
+    def gap(self):
+        start = len(self.log)
+        yield
+        self.log[start:] = [None] * (len(self.log) - start)
+
+    def lose_data(self):
+        with self.lock:
+            self.records, self.losses = {}, self.losses + 1
+
 
 class Correct(Connector):
     marks_own_writes = True
@@ -80,11 +91,28 @@ class Correct(Connector):
         while True:
             events = self.memory.log[position:]
             position += len(events)
-            yield Page(self.translate(events), position)
+            yield Page(self.translate(list(filter(None, events))), position, gaps=self.gaps(events))
             time.sleep(0.005)
 
     def translate(self, events):
         return events
+
+    def gaps(self, events):
+        return [Gap("The log was cut.")] if None in events else []
+
+    def epoch(self, flow):
+        return str(self.memory.losses)
+
+    def read_range(self, flow, after, until, known):
+        with self.memory.lock:
+            records, version = sorted(self.memory.records.items()), len(self.memory.log)
+        within = [(key, record) for key, record in records if key > (after or "") and (not until or key <= until)]
+        page, is_cut = within[:5], len(within) > 5
+        checksum, events = self.checksum(page), [Event("", record, version=version) for _, record in page]
+        return Range(page[-1][0] if is_cut else until, checksum, events if is_cut or checksum != known else None)
+
+    def checksum(self, records):
+        return repr(records)
 
     def scan(self, flow, position):
         with self.memory.lock:
@@ -160,6 +188,38 @@ class StopsAtWhatItCannotRead(Correct):
         if any(event.error for event in events):
             raise Unavailable("A message is not JSON.")
         return events
+
+
+class HidesAGap(Correct):
+    def gaps(self, events):
+        return []
+
+
+class SeesAGapAtEachStart(Correct):
+    def stream(self, position):
+        if position is not None:
+            yield Page(gaps=[Gap("It has started again.")])
+        yield from super().stream(position)
+
+
+class SumsOnlyKeys(Correct):
+    def checksum(self, records):
+        return repr([key for key, _ in records])
+
+
+class SumsTheTime(Correct):
+    def checksum(self, records):
+        return str(time.time_ns())
+
+
+class CountsWritesInItsEpoch(Correct):
+    def epoch(self, flow):
+        return str(len(self.memory.log))
+
+
+class HasOneEpoch(Correct):
+    def epoch(self, flow):
+        return "1"
 
 
 class StripsQuotes(Correct):
@@ -261,6 +321,10 @@ EVIDENT = [
     (LeaksItsClientsError, "source_survives_an_outage", r"ConnectionRefusedError at .*contracts.py:\d+ in memory"),
     (LeaksItsClientsError, "sink_survives_an_outage", "`write` failed with something other than Unavailable"),
     (InventsAStatus, "sink_gets_what_was_there_and_what_changes", "`status` is none of"),
+    (SeesAGapAtEachStart, "source_resumes_after_a_restart", "No change was lost"),
+    (SumsOnlyKeys, "source_reads_ranges_unless_their_checksums_are_known", "after a changed value"),
+    (SumsTheTime, "source_reads_ranges_unless_their_checksums_are_known", "Nothing has changed"),
+    (CountsWritesInItsEpoch, "sink_keeps_its_epoch_until_it_loses_its_data", "changed with ordinary writes"),
     (OnlyInserts, "sink_takes_a_write_again_whose_answer_was_lost", "It exists already"),
     (CannotDeleteTwice, "sink_takes_a_write_again_whose_answer_was_lost", "It does not exist"),
     (BlamesRecordsForAnOutage, "sink_survives_an_outage", "Gave up after 8 attempts"),
@@ -282,6 +346,8 @@ SILENT = [
     (AcknowledgesBeforeTheYield, "source_repeats_a_page_that_was_not_stored", "never came again"),
     (SkipsWhatItCannotRead, "source_sets_aside_what_it_cannot_read", "An unreadable message vanished"),
     (StopsAtWhatItCannotRead, "source_sets_aside_what_it_cannot_read", "An unreadable message held up the others"),
+    (HidesAGap, "source_reports_a_gap", "no page had a Gap"),
+    (HasOneEpoch, "sink_keeps_its_epoch_until_it_loses_its_data", "`epoch` did not change"),
     (StripsQuotes, "sink_gets_what_was_there_and_what_changes", "A new record and a changed one"),
     (HidesAnOutage, "sink_survives_an_outage", "`write` did not raise Unavailable"),
     (HidesARejection, "sink_rejects_one_record_and_takes_the_others", "The refused record is no dead letter"),

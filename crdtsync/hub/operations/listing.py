@@ -16,7 +16,7 @@ import xxhash
 
 from crdtsync.hub import state
 from crdtsync.hub.connector import Connector, Event
-from crdtsync.hub.connector_faults import check_events, check_page
+from crdtsync.hub.connector_faults import check_page, check_range
 from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.pages import Invalid
@@ -101,11 +101,12 @@ class Listing:
         while index < len(ranges):
             known, asked = ranges[index], time.time()
             may_skip = known.agreed and (self.is_store_unchanged or self._rows_digest(known.keys) == known.rows_digest)
-            found = self._connector.read_range(self._side.flow, after, known.end, known.checksum if may_skip else "")
+            checksum = known.checksum if may_skip else ""
+            found = self._connector.read_range(self._side.flow, after, known.end, checksum)
+            check_range(found, after, known.end, checksum)
             if found.events is None:
                 yield Listed(asked, range=known, is_skipped=True)
             else:
-                check_events(found.events, "read_range")
                 page = self._keyed(found.events, asked)
                 page.range = self._known_range(page, found.end, found.checksum)
                 page.range.is_full = found.end != known.end

@@ -23,11 +23,12 @@ class NotApplicable:
 class Origin(Protocol):
     """A system that the test changes and the hub reads.  It starts empty.
 
-    Three more members are optional:
+    Four more members are optional:
 
     - `attach(hub)` is called with each hub that starts, for a system that sends webhooks to `hub.address`.
     - `backfill = NotApplicable(...)` if the hub cannot read the records from before its first start.
     - `offline = NotApplicable(...)` if changes that are made while no hub runs cannot reach it later.
+    - `gap`: changes that are made within `with gap():` are missing from the system's log.  No hub runs meanwhile.
     """
 
     toml: str  # a system, and a flow that reads `item` from it.  A polled system needs a short `poll_interval`
@@ -38,7 +39,10 @@ class Origin(Protocol):
 
 
 class Target(Protocol):
-    """A system that the hub writes and the test reads.  It starts empty."""
+    """A system that the hub writes and the test reads.  It starts empty.
+
+    If its connector has `epoch`, it should have `lose_data()`, which empties it as a restart or an accident would.
+    """
 
     toml: str  # a system, and a flow that writes `item` to it
     read: Callable[[], dict[str, Item]]  # the records by key, as a reader sees them now.  For a log, fold its messages
@@ -80,6 +84,13 @@ def assume(system: object, name: str) -> None:
     """Skip the case if an optional member says that it is not applicable."""
     if hasattr(system, name):
         needed(system, name)
+
+
+def optional(system: object, name: str) -> Any:
+    """A member that a fixture may lack, and without which the case is skipped."""
+    if not hasattr(system, name):
+        pytest.skip(f"The fixture has no `{name}`.")
+    return needed(system, name)
 
 
 def deletes(system: object) -> bool:

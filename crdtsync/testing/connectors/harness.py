@@ -15,6 +15,7 @@ from crdtsync.hub import Connector, Hub, HubConfig, Seconds, parse, run
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.operations import description, views
+from crdtsync.hub.verification import verifier
 from crdtsync.testing.connectors.fixtures import Item
 from crdtsync.testing.connectors.probe import Probe
 
@@ -43,6 +44,7 @@ class Harness:
     def __init__(self, folder: Path, seconds: float) -> None:
         self._folder, self._seconds, self._cleanup = folder, seconds, ExitStack()
         self._patch = self._cleanup.enter_context(pytest.MonkeyPatch.context())
+        self._patch.setattr(verifier, "EPOCH_SECONDS", 0.1)
         self._hub: Hub | None = None
         self._probed: set[type[Connector]] = set()
         self.node = self._cleanup.enter_context(crdtsync.open(folder / "contract-node"))

@@ -11,8 +11,33 @@ from typing import Any
 
 import pytest
 
-from crdtsync.hub import Connector, ConnectorBug, Event, Flow, Page, Receipt, Request, Result, Unavailable, Write
-from crdtsync.hub.connector_faults import check_events, check_page, check_receipt, check_results, describe
+from crdtsync.hub import (
+    Backlog,
+    Connector,
+    ConnectorBug,
+    Event,
+    Flow,
+    Gap,
+    Page,
+    Range,
+    Receipt,
+    Request,
+    Result,
+    Unavailable,
+    Write,
+)
+from crdtsync.hub.connector_faults import (
+    check_epoch,
+    check_events,
+    check_page,
+    check_range,
+    check_receipt,
+    check_results,
+    describe,
+)
+
+MAY_DECLINE = ("epoch", "read_range", "scan")  # for a flow, by raising NotImplementedError
+VERIFIER = "hub verify/"  # the name of its thread, whose calls must not pass for those that a case waits for
 
 
 class Interrupted(Unavailable):
@@ -29,6 +54,9 @@ class Probe:
         self.pages = Counter[str]()  # that the hub has taken, by method
         self.passes = Counter[str]()  # of `poll` and `scan` that came to their end
         self.own_events = 0  # events with `Event.own` in the pages
+        self.gaps: list[Gap] = []  # in the pages
+        self.backlog: Backlog | None = None  # the last one in a page
+        self.epochs: list[str] = []  # each answer of `epoch`
         self.reading = True  # otherwise `stream`, `poll` and `scan` are interrupted
         self.loses_page: Callable[[str, Page], bool] = lambda method, page: False  # before the hub stores it
         self.stops_after: Callable[[str, Page], bool] = lambda method, page: False  # after the hub has stored it
@@ -41,7 +69,13 @@ class Probe:
 
     def install(self, kind: type[Connector], patch: pytest.MonkeyPatch) -> None:
         """Wrap the methods that the class has, so that `Connector.can` answers as before."""
-        wrappers: dict[str, Callable[..., Any]] = {"fetch": self._fetch, "receive": self._receive, "write": self._write}
+        wrappers: dict[str, Callable[..., Any]] = {
+            "epoch": self._epoch,
+            "fetch": self._fetch,
+            "read_range": self._read_range,
+            "receive": self._receive,
+            "write": self._write,
+        }
         for name in ("stream", "poll", "scan", *wrappers):
             original = getattr(kind, name)
             if original is not getattr(Connector, name):
@@ -61,12 +95,15 @@ class Probe:
         except Interrupted:
             raise
         except Unavailable as error:
-            self.outages.append(str(error))
+            if not threading.current_thread().name.startswith(VERIFIER):
+                self.outages.append(str(error))
             raise
         except ConnectorBug as error:
             self.bugs.append(str(error))
             raise
         except Exception as error:
+            if isinstance(error, NotImplementedError) and method in MAY_DECLINE:
+                raise
             self.bugs.append(f"`{method}` failed with something other than Unavailable. {describe(error)}")
             raise
 
@@ -81,6 +118,8 @@ class Probe:
                     if not self.reading or self.loses_page(method, page):
                         raise Interrupted("The test drops a page before the hub has stored it.")
                     self.own_events += sum(bool(event.own) for event in page.events)
+                    self.gaps += page.gaps
+                    self.backlog = page.backlog or self.backlog
                     yield page
                     self.pages[method] += 1
                     if self.stops_after(method, page):
@@ -94,6 +133,21 @@ class Probe:
             events = call(flow, refs)
             check_events(events, method)
             return events
+
+    def _read_range(
+        self, method: str, call: Callable[..., Range], flow: Flow, after: Any, until: Any, known: str
+    ) -> Range:
+        with self._watching(method):
+            found = call(flow, after, until, known)
+            check_range(found, after, until, known)
+            return found
+
+    def _epoch(self, method: str, call: Callable[..., str], flow: Flow) -> str:
+        with self._watching(method):
+            epoch = call(flow)
+            check_epoch(epoch)
+            self.epochs.append(epoch)
+            return epoch
 
     def _receive(self, method: str, call: Callable[..., Receipt], request: Request) -> Receipt:
         with self._watching(method):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.hub import Write, state
-from crdtsync.testing.connectors.fixtures import Item, Target, needed
+from crdtsync.testing.connectors.fixtures import Item, Target, needed, optional
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
 
 
@@ -72,6 +72,28 @@ class SinkContract(Contract):
         harness.put({"B": ("Pot", 1)})  # once this arrives, the hub has dealt with the last answer
         harness.wait_for(target.read, {"B": ("Pot", 1)}, "A write after a repeated one did not arrive.")
 
+    def test_sink_keeps_its_epoch_until_it_loses_its_data(self, harness: Harness, target: Target) -> None:
+        """The hub then writes the records again."""
+        lose_data, epochs = optional(target, "lose_data"), harness.probe.epochs
+        with harness.connector(target) as connector:
+            assert connector.can("epoch"), "The fixture has `lose_data`, but without `epoch` the hub cannot notice it."
+        harness.start(target)
+        expected: dict[str, Item] = {f"K{number}": ("old", number) for number in range(5)}
+        harness.put(expected)
+        harness.wait_for(target.read, expected, "New records did not arrive.")
+        first = _next_epoch(harness)
+        harness.put({"K0": ("new", 0), "K5": ("new", 5)})
+        harness.node.delete("item:K1")
+        expected |= {"K0": ("new", 0), "K5": ("new", 5)}
+        del expected["K1"]
+        harness.wait_for(target.read, expected, "Changes did not arrive.")
+        harness.stop()
+        harness.start(target)
+        assert _next_epoch(harness) == first, "`epoch` changed with ordinary writes, or with a restart of the hub."
+        lose_data()
+        harness.wait(lambda: epochs[-1] != first, "`epoch` did not change when the system lost its data.")
+        harness.wait_for(target.read, expected, "The records were not written again after the system had lost them.")
+
     def test_sink_survives_an_outage(self, harness: Harness, target: Target) -> None:
         outage, probe = needed(target, "outage"), harness.probe
         harness.start(target)
@@ -102,3 +124,12 @@ class SinkContract(Contract):
         harness.put({"B": expected["B"]})
         harness.wait_for(target.read, expected, "A record that was refused did not arrive after its correction.")
         harness.wait(lambda: not harness.dead_letters(), "The dead letter stayed after the record's correction.")
+
+
+def _next_epoch(harness: Harness) -> str:
+    """The answer to a call that begins after now."""
+    __tracebackhide__ = True
+    epochs = harness.probe.epochs
+    count = len(epochs) + 2
+    harness.wait(lambda: len(epochs) >= count, "The hub got no `epoch`. It asks only for flows with `lists_records`.")
+    return epochs[-1]

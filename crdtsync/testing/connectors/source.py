@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
-from crdtsync.hub import Page
-from crdtsync.testing.connectors.fixtures import Item, NotApplicable, Origin, assume, deletes, needed
+from crdtsync.hub import Connector, Page, Range
+from crdtsync.hub.connector_faults import check_range
+from crdtsync.testing.connectors.fixtures import Item, NotApplicable, Origin, assume, deletes, needed, optional
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
 
 SCAN_INTERRUPTIONS = 3
+RANGES_MAX = 100
 
 
 class SourceContract(Contract):
@@ -54,6 +58,54 @@ class SourceContract(Contract):
         if keeps_changes:
             harness.start(origin)
         harness.wait_for(harness.items, expected, "Changes since the hub's last run did not reach the store.")
+        probe = harness.probe
+        harness.wait(lambda: not (probe.backlog and probe.backlog.size), "The backlog did not fall to 0.")
+        assert not probe.gaps, f"No change was lost, but the connector reported a gap: {probe.gaps[0].reason}"
+
+    def test_source_reports_a_gap(self, harness: Harness, origin: Origin) -> None:
+        """The hub then finds what has changed, if the connector can list the records."""
+        gap = optional(origin, "gap")
+        harness.start(origin)
+        expected = _numbered(12, "old")
+        _put(origin, expected)
+        harness.wait_for(harness.items, expected, "New records did not reach the store.")
+        harness.wait_until_reading(origin)
+        harness.stop()
+        with gap():
+            _change_some(origin, expected)
+        harness.start(origin)
+        harness.wait(lambda: harness.probe.gaps, "Changes are missing from the log, but no page had a Gap.")
+        origin.put("after", "new", 1)
+        expected["after"] = ("new", 1)
+        harness.wait(lambda: "after" in harness.items(), "A change after a gap did not reach the store.")
+        with harness.connector(origin) as connector:
+            is_verified = all(connector.lists_records(f) and connector.proves_absence(f) for f in connector.flows)
+        if is_verified:
+            harness.wait_for(harness.items, expected, "The changes in a gap were not found by a verification.")
+
+    def test_source_reads_ranges_unless_their_checksums_are_known(self, harness: Harness, origin: Origin) -> None:
+        with harness.connector(origin) as connector:
+            if not connector.can("read_range"):
+                pytest.skip("The connector has no `read_range`.")
+            _put(origin, _numbered(12, "old"))
+            try:
+                ranges = _read_ranges(connector, [Range(None, "", None)])
+            except NotImplementedError:
+                pytest.skip("`read_range` declines the fixture's flow.")
+            assert _count(ranges) == 12, f"The ranges have {_count(ranges)} records, and the system has 12."
+            assert all(each.events is None for each in _read_ranges(connector, ranges)), (
+                "Nothing has changed, but `read_range` returned events for a checksum that it had given before."
+            )
+            changes: dict[str, Callable[[], object]] = {
+                "a changed value": lambda: origin.put("K3", "old", 4),
+                "a new record": lambda: origin.put("K12", "old", 12),
+            }
+            if deletes(origin):
+                changes["a deletion"] = lambda: needed(origin, "delete")("K4")
+            for what, change in changes.items():
+                change()
+                ranges = _read_ranges(connector, ranges)
+                assert any(each.events is not None for each in ranges), f"No checksum has changed after {what}."
 
     def test_source_repeats_a_page_that_was_not_stored(self, harness: Harness, origin: Origin) -> None:
         """As after a crash of the hub.  It fails if the connector acknowledges a page before its `yield`."""
@@ -102,6 +154,25 @@ class SourceContract(Contract):
         expected = {"A": ("before", 1), "B": ("after", 2)}
         harness.wait_for(harness.items, expected, "An unreadable message held up the others.")
         harness.wait(harness.dead_letters, "An unreadable message vanished. Report it as an Event with `error`.")
+
+
+def _read_ranges(connector: Connector, known: list[Range]) -> list[Range]:
+    """Read known ranges again, as the hub does.  The rest of one that is cut short is a range of its own."""
+    flow = next(flow for flow in connector.flows if flow.inbound)
+    found: list[Range] = []
+    waiting, after = [(each.end, each.checksum) for each in known], None
+    while waiting:
+        assert len(found) < RANGES_MAX, "The ranges never come to an end."
+        until, checksum = waiting.pop(0)
+        found.append(connector.read_range(flow, after, until, checksum))
+        check_range(found[-1], after, until, checksum)
+        if (after := found[-1].end) != until:
+            waiting.insert(0, (until, ""))
+    return found
+
+
+def _count(ranges: list[Range]) -> int:
+    return sum(not event.deleted for each in ranges for event in each.events or ())
 
 
 def _numbered(count: int, title: str) -> dict[str, Item]:

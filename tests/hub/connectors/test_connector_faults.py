@@ -9,11 +9,13 @@ from types import MappingProxyType
 
 import pytest
 
-from crdtsync.hub import Event, Page, Receipt, Result, Write, codec
+from crdtsync.hub import Backlog, Event, Gap, Page, Range, Receipt, Result, Write, codec
 from crdtsync.hub.connector_faults import (
     ConnectorBug,
+    check_epoch,
     check_events,
     check_page,
+    check_range,
     check_receipt,
     check_results,
     describe,
@@ -99,6 +101,25 @@ def test_a_wrong_field_of_an_event_is_named(fields, message):
         (check_page, (Page([], {PERSONAL}), "poll"), "`position`, a set, cannot be stored"),
         (check_page, (Page([], {"after": {PERSONAL}}), "poll"), "`position`, a dict, cannot be stored"),
         (check_page, (Page(total="7"), "scan"), "`total` is a str"),
+        (check_page, (Page(gaps=Gap("It was lost.")), "stream"), "`gaps` is a Gap. It must be a list"),
+        (check_page, (Page(gaps=[PERSONAL]), "stream"), "a str in place of a Gap"),
+        (check_page, (Page(gaps=[Gap("")]), "stream"), "no text as its `reason`"),
+        (check_page, (Page(gaps=[Gap("It is gone.", "items")]), "stream"), '`kind` that is none of "lost"'),
+        (check_page, (Page(gaps=[Gap("It is gone.", resource=None)]), "poll"), "`Gap.resource` is None"),
+        (check_page, (Page(backlog=7), "stream"), "`backlog` is an int"),
+        (check_page, (Page(backlog=Backlog(-1)), "stream"), "`Backlog.size` is an int. It must be an int that is not"),
+        (check_page, (Page(backlog=Backlog(1, 2.5)), "stream"), "`Backlog.unit` is a float"),
+        (check_page, (Page(backlog=Backlog(1, seconds=float("nan"))), "stream"), "`Backlog.seconds` is a float"),
+        (check_page, (Page(blocked=["items"]), "stream"), "`blocked` is a list"),
+        (check_page, (Page(blocked={"items": KeyError(PERSONAL)}), "stream"), "`blocked` is a dict"),
+        (check_range, (Page(), None, None, ""), "`read_range` returned a Page"),
+        (check_range, (Range(None, 7, []), None, None, ""), "`checksum` is an int"),
+        (check_range, (Range(None, "c", [{}]), None, None, ""), "a dict in place of an Event"),
+        (check_range, (Range(None, "c", None), None, None, ""), "its checksum is not the known one"),
+        (check_range, (Range("b", "c", None), "a", "z", "c"), "it is cut short"),
+        (check_range, (Range("a", "c", []), "a", "z", ""), "`end` does not follow `after`"),
+        (check_range, (Range(None, "c", []), "a", "z", ""), "`end` does not follow `after`"),
+        (check_epoch, (7,), "`epoch` returned an int"),
         (check_events, (None, "fetch"), "`fetch` returned None. It must be a list"),
         (check_events, ((event for event in ()), "fetch"), "`fetch` returned a generator"),
         (check_receipt, (None,), "`receive` returned None"),

@@ -21,6 +21,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub import config
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
+from crdtsync.hub.connectors.opensearch import indexes
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.why import why
@@ -161,13 +162,17 @@ def test_check_reports_a_missing_index_and_missing_fields(server, index):
 
 
 @pytest.fixture
-def target(server, index, relayed):
+def target(server, index, relayed, monkeypatch):
+    monkeypatch.setattr(indexes, "GRACE_SECONDS", 0)
+
     def read():
         return {key: (found["title"], found["quantity"]) for key, found in server.documents(index).items()}
 
     toml = hub_file(server.url, index, "breaker_pause = 1\nbackoff_max = 1\nbatch_size = 100")
     toml, outage = relayed(toml.replace("[entities.product]", "").replace('"product"', '"item"'), server.port)
-    return SimpleNamespace(toml=toml, read=read, outage=outage, refused=("x", 2**70))
+    return SimpleNamespace(
+        toml=toml, read=read, outage=outage, refused=("x", 2**70), lose_data=lambda: server.request("DELETE", index)
+    )
 
 
 class TestSink(SinkContract):

@@ -3,7 +3,7 @@
 import datetime
 import itertools
 import json
-from contextlib import closing
+from contextlib import closing, contextmanager
 from decimal import Decimal
 from pathlib import Path
 from types import SimpleNamespace
@@ -322,7 +322,10 @@ class TestSink(SinkContract):
             options, read = STREAM, folded
         toml, outage = relayed(item_flow(server, options), server.port)
         refused = NotApplicable("Redis takes every value that fits the store.")
-        return SimpleNamespace(toml=toml, read=lambda: read(server), outage=outage, refused=refused)
+        lose_data = NotApplicable("A stream is not read back.") if read is folded else server.client.flushall
+        return SimpleNamespace(
+            toml=toml, read=lambda: read(server), outage=outage, refused=refused, lose_data=lose_data
+        )
 
 
 class TestSource(SourceContract):
@@ -330,8 +333,15 @@ class TestSource(SourceContract):
     def origin(self, server, relayed):
         add = server.client.xadd
         toml, outage = relayed(item_flow(server, STREAM, "in"), server.port)
+
+        @contextmanager
+        def gap():
+            yield
+            server.client.delete("changes")
+
         return SimpleNamespace(
             toml=toml,
+            gap=gap,
             outage=outage,
             put_unreadable=lambda: add("changes", {"body": "not JSON"}),
             put=lambda key, title, quantity: add("changes", {"id": key, "title": title, "quantity": quantity}),

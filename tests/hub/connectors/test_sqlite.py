@@ -2,7 +2,7 @@
 
 import shutil
 import sqlite3
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from datetime import date
 from decimal import Decimal
 
@@ -182,7 +182,19 @@ class TestInAHub(SqlContract):
         def run(query, row):
             return db.rows(query.replace("%s", "?"), *row)
 
-        return Items(run, 'type = "sqlite"\npath = "erp.db"', outage)
+        @contextmanager
+        def gap():
+            for (name,) in db.rows("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
+                db.run(f'DROP TRIGGER "{name}"')
+            yield
+
+        def lose_data():
+            with closing(sqlite3.connect(empty)) as backup, closing(sqlite3.connect(db.path)) as target:
+                backup.backup(target)
+
+        items = Items(run, 'type = "sqlite"\npath = "erp.db"', outage)
+        items.gap, items.lose_data, empty = gap, lose_data, shutil.copy(db.path, db.path.with_name("empty.db"))
+        return items
 
 
 def test_nothing_is_written_to_a_file_that_was_moved(db, tmp_path):
