@@ -128,13 +128,14 @@ def test_actions_need_the_permission_and_are_audited_in_the_callers_name(world, 
     assert act("dead-letters/drop", {"ids": [event["id"]]}) == {"dropped": 1}
     assert act("flows/cache.product/pause") == act("flows/cache/resume") == {"flows": ["cache.product"]}
     assert act("flows/cache.product/backfill")["items"][0]["direction"] == "out"
+    assert act("flows/erp/verify?wait=0")["items"][0]["flow"] == "erp.product"
     assert act("entities/product/forget?wait=30", {"key": "A"})["items"][0]["status"] == "erased"
     until(lambda: "hub.forget" in api.get("audit").text)
     log = api.get("audit", params={"user": "dana", "action": "hub."})
     assert [(row["action"], row["target"]) for row in reversed(ok(log)["records"])] == [
         ("hub.resolve", conflict["id"]), ("hub.replay", delivery["id"]), ("hub.drop", event["id"]),
         ("hub.pause", "cache.product"), ("hub.resume", "cache"), ("hub.backfill", "cache.product"),
-        ("hub.forget", "product"),
+        ("hub.verify", "erp"), ("hub.forget", "product"),
     ]  # fmt: skip
     assert "private" not in log.text and '"12.50"' not in log.text
 

@@ -131,6 +131,13 @@ def hub_backfill(call: Call, name: str, direction: Literal["", "in", "out"] = ""
         return Page(operations.actions.backfill(store, name, direction), None)
 
 
+@routes.post("/hub/flows/{name}/verify", OPERATE_HUB)
+def hub_verify(call: Call, name: str, wait: Wait = 10, bucket: Bucket = "") -> Page:
+    """Verify and repair a flow, or the flows of a system, now. Each comes back with whether it is `done` yet."""
+    with hub_state(call, bucket) as store:
+        return Page(operations.verify.verify(store, name, wait=wait), None)
+
+
 @routes.get("/hub/conflicts", VIEW_HUB)
 def hub_conflicts(
     call: Call, status: Literal["", "open", "resolved", "merged", "lapsed"] = "", entity: str = "", key: str = "",

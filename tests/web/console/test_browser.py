@@ -304,6 +304,8 @@ def test_held_deletions_show_as_degraded_and_are_decided(tab, world, url):
     tab.see("Degraded", within=".heading")
     tab.see("degraded", within="[data-key=Flows] [data-key='in/erp.product']")
     tab.see("75%", within="[data-key=Verification] [data-key='in/erp.product']")
+    tab.click("Verify cache.product", "button")
+    tab.see("is queued", within="#toasts")
     tab.click("Conflicts", within="#sidebar")
     tab.see(HOSTILE)
     tab.click("erp.product")

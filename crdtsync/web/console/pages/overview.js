@@ -130,7 +130,16 @@ function verificationTable({ flows, bucket }) {
     ["Agreed", (flow) => percent(flow.verification?.agreed), "number"],
     ["Repaired", (flow) => number(flow.verification?.repaired), "number"],
     ["Source backlog", waiting, "number"],
+    ["Actions", (flow) => flow.verification && verifyButton(flow, bucket), "actions"],
   ], flows, (flow) => flow.id);
+}
+
+function verifyButton({ name, direction }, bucket) {
+  const onclick = action(async () => {
+    await post(`hub/flows/${encodeURIComponent(name)}/verify`, null, { wait: 0, bucket });
+    toast("good", `The verification of ${name} is queued.`);
+  });
+  return h("button.small", { onclick, "aria-label": `Verify ${name} (${direction})` }, "Verify");
 }
 
 function controls({ name, direction, state }, bucket) {
