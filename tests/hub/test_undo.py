@@ -4,21 +4,27 @@ import base64
 import math
 import time
 import tracemalloc
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
+import crdtsync
 from crdtsync.hub import state
 from crdtsync.hub.connector import Event
 from crdtsync.hub.logs import queues, undo_log
-from crdtsync.hub.operations import NotFound, Rejected, actions, undo
+from crdtsync.hub.operations import NotFound, Rejected, actions, description, undo
 from crdtsync.hub.operations.history import history
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.pipeline import Standing
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.upkeep import retention
 from crdtsync.hub.worker import Worker
+from crdtsync.service.server import serve
+from crdtsync.testing import Cluster
 from tests.hub.helpers import flow, ready, settle, system, until
+from tests.web.hub_world import token_for
+from tests.web.serving import served
 
 PII_KEY = f'pii_key = "{base64.b64encode(bytes(32)).decode()}"'
 KINDS = ["Shop", pytest.param("Log", marks=pytest.mark.long)]
@@ -407,3 +413,28 @@ def test_a_large_undo_is_planned_in_bounded_memory(world):
     until_delivered(5)
     w.settle()
     assert {record["price"] for name in ("erp", "shop") for record in w.systems[name].records.values()} == {5}
+
+
+@pytest.mark.long
+def test_an_undo_through_another_node_is_carried_out_and_audited(hub, systems):
+    with Cluster(2) as cluster, closing(serve(cluster[1], serve="127.0.0.1:0")) as server:
+        w = World(lambda text: hub(text, node=cluster[0]), systems)
+        since = w.put("erp", "K", price=5)
+        w.put("erp", "K", price=0)
+        until(lambda: cluster[1].map("item:K").value.get("price") == 0)
+        viewer, dana = (
+            token_for(cluster[1], *user) for user in (("vic", "hub-viewer"), ("dana", "hub-operator", "auditor"))
+        )
+        selection = Selection(system="erp", since=since)
+        with crdtsync.connect(server.address, token=viewer) as client:
+            store = description.find(client)
+            with undo.plan(store, selection) as plan, pytest.raises(crdtsync.errors.Denied):
+                undo.execute(store, plan, by="vic")
+        with crdtsync.connect(server.address, token=dana) as client:
+            store = description.find(client)
+            with undo.plan(store, selection) as plan:
+                outcome = undo.execute(store, plan, by="dana")
+        assert (outcome["status"], w.everywhere("K", "price")) == ("done", 5)
+        with served(cluster[1]) as api:
+            api.headers["Authorization"] = f"Bearer {dana}"
+            until(lambda: outcome["id"] in api.get("audit", params={"user": "dana", "action": "hub.undo"}).text)
