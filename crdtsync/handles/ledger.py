@@ -59,3 +59,9 @@ class Ledger(Handle):
         """The time of the latest count, if there is one."""
         at: datetime | None = self._backend.view(self._place, "counted_at")
         return at
+
+    @property
+    def entries(self) -> list[dict[str, Any]]:
+        """The latest count as {level, at}, if there is one, and then each movement as {id, amount, at}."""
+        entries: list[dict[str, Any]] = self._backend.view(self._place, "dump")
+        return entries

@@ -61,7 +61,7 @@ class Event:
     own: bool = False  # the hub's own write, where the system can tell (see `Connector.marks_own_writes`)
     ref: Any = None  # the system's address of the record, handed back in `Write.ref` and to `fetch`
     # The system's own ids for the record.  The first is its identity: a record that appears with a new key under it
-    # is deleted under the old key.  An event whose data has no key applies to all records seen under its first alias.
+    # is renamed.  An event whose data has no key applies to all records seen under its first alias.
     aliases: Sequence[str] = ()
     # The old key columns, if the change may have altered the key.  Each is None for a new row whose key another row may
     # still have, because keys are unique only at commit.
@@ -152,7 +152,19 @@ class Receipt:
 
 @dataclass(slots=True)
 class Write:
-    """A record to bring up to date in a system.  A batch has at most one for each key."""
+    """A record to bring up to date in a system.  A batch has at most one for each key.
+
+    A change of a record's key is a write of the new key and a deletion of the old one, unless the connector `renames`.
+    Then it is a write with `previous` and without data, in a batch of only such writes, in which no key occurs twice:
+
+    - Give the row that has the key `previous` the key `key_data`, and change nothing else.  If another row has that
+      key, change nothing, and answer `rejected`.
+    - If no row has `previous`, answer `ok`: the write is a repeat, or the system never had the record.
+    - With `ok`, return the row that has `key_data` now, if there is one and the hub reads the system.
+
+    The hub sorts out shifts and swaps.  For a swap it moves one row to a random key first, so `key_data` can differ
+    from `key`.  An ordinary write of the record follows.
+    """
 
     key: str
     key_data: dict[str, Any]  # the key in the system's shape, such as {"sku": "A-1"}.  Its values are text
@@ -169,6 +181,7 @@ class Write:
     traceparent: str = ""  # the W3C trace context to send with it; empty unless it is traced
     tracestate: str = ""
     forced: bool = False  # a repair of a target that is only written: apply it whatever version the target has
+    previous: dict[str, Any] | None = None  # the key that the row has now, in the shape of `key_data`
 
 
 @dataclass(slots=True)
@@ -250,6 +263,11 @@ class Connector:
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:
         """Values for the keys that a `[[flows]]` table leaves out.  A `movements` table is merged key by key."""
         return {}
+
+    @classmethod
+    def renames(cls, flow: Flow) -> bool:
+        """Whether `write` changes a key in place; see `Write`.  The system's events must then show changes of keys."""
+        return False
 
     def validate(self) -> list[Problem]:
         """Mistakes in the flows that show without a connection.  The hub does not start with any but warnings."""

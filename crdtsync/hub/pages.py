@@ -54,7 +54,7 @@ class Reading(Struct, gc=False):
     key: str | None = None  # None: the event names its records by an alias
     values: dict[str, Any] | None = None  # typed, in clear text; None for a deletion, or if the transform dropped it
     old_key: str | None = None  # if the change has altered the key
-    filtered: bool = False  # the flow's `where` does not match
+    filtered: bool = False  # the flow's `where` does not match.  Then it has no `values`, and no `error`
     error: Invalid | None = None  # why the event cannot be assigned to records
     values_error: Invalid | None = None  # why it has no `values`.  That counts only if one of its records takes it
     is_new_row: bool = False  # it is not the row that has had its key so far
@@ -85,6 +85,7 @@ class Item(Struct, gc=False):
     error: str = ""  # why it cannot be sent
     digest: str = ""  # one-way: of its content
     intent: Intent | None = None  # two-way
+    renamed_to: str = ""  # two-way: the record's key, if that has changed since the write was planned
 
 
 class PackedItem(Item, gc=False):
@@ -102,3 +103,4 @@ class Plan(Struct):
     refs: list[Any] = []  # of records whose state in the system is in doubt: fetch them, and plan again
     catch_up: bool = False  # a stock level differs without a known cause: read the orders, and plan again
     doubts: dict[str, Snapshot] = {}  # by key, the `History.alternatives` behind `refs`
+    placed: list[str] = []  # keys that take part in a rename.  Those whose rows have yet to move have no item

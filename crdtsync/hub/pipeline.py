@@ -42,6 +42,7 @@ from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.merger import Merger
+from crdtsync.hub.pages import Item
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Layout, Work, merged_links
@@ -101,6 +102,7 @@ class Pipeline:
         self.mergers = {entity: self._merger_of(entity) for entity in config.entities}
         self.lock = FairLock()
         self.turns = WriteTurns()
+        self.in_flight: dict[str, list[Item]] = {}  # by link prefix, the two-way writes that await their results
         self.unfollowed: set[str] = set()  # entities whose writes through the API the merger has yet to catch up with
         self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
         self.behind: set[str] = set()  # critical flows that have a backlog and are working it off
@@ -135,7 +137,15 @@ class Pipeline:
             settles=may_settle and self._fits_settled_form(entity, links),
             alone=standing.alone,
             writers=frozenset(flow.link for flow in writers if flow.entity == entity),
+            renames=standing.format >= 2 and standing.merging and self._runs_all(entity),
+            withdraws=standing.format >= 2,
         )
+
+    def _runs_all(self, entity: str) -> bool:
+        """Whether this node runs all systems whose sync state a rename changes."""
+        routes = [route for route in self.routes.values() if route.flow.entity == entity and not route.flow.movements]
+        systems = {route.flow.system for route in routes if route.flow.inbound or route.moves_rows}
+        return self.standing.alone or systems <= self.standing.systems
 
     def _writes_all(self, links: dict[str, LinkInfo]) -> bool:
         """A settled row holds all links.  If two nodes wrote different ones during a partition, one would be lost."""
@@ -163,21 +173,30 @@ class Pipeline:
 
     def stop_merging(self) -> None:
         """It takes no lock, since a thread that was abandoned may hold it."""
-        self.layouts = {entity: replace(layout, settles=False) for entity, layout in self.layouts.items()}
+        self.layouts = {
+            entity: replace(layout, settles=False, renames=False) for entity, layout in self.layouts.items()
+        }
         self.standing = replace(self.standing, merging=False)
 
     @contextmanager
     def work(self) -> Iterator[Work]:
         """A unit of work.  At its end, the records that it touched go through the merge and commit stages."""
         with self.lock:
-            work = Work(self.state, self.layouts, self.committer.is_untouched)
+            work = Work(self.state, self.layouts, self.committer.is_untouched, self._finish)
             yield work
-            self.committer.post_movements(work)
-            for records in work.entities.values():
-                for record in records.expanded.values():
-                    if record.to_merge:
-                        self._merge(work, record)
-            self.committer.commit(work, owns_records=self.merging or self.standing.alone)
+            self._finish(work)
+
+    def _finish(self, work: Work) -> None:
+        self.committer.post_movements(work)
+        for records in work.entities.values():
+            for record in list(records.expanded.values()):
+                if record.to_merge:
+                    self._merge(work, record)
+        self.committer.commit(work, owns_records=self.merging or self.standing.alone)
+        for prefix, old_key, new_key in work.moved_links:
+            for item in self.in_flight.get(prefix, ()):
+                if (item.renamed_to or item.write.key) == old_key:
+                    item.renamed_to = new_key
 
     def _merge(self, work: Work, record: Record) -> None:
         if not self.merging:

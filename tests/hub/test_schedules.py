@@ -233,7 +233,7 @@ def never_read_again(patch):
 def write_all_fields(patch):
     item_for = items.item_for
     patch.setattr(
-        items, "item_for", lambda mapper, key, record, values, _: item_for(mapper, key, record, values, values)
+        items, "item_for", lambda mapper, key, record, values, _: item_for(mapper, key, record, values, values or {})
     )
 
 

@@ -468,3 +468,23 @@ def test_large_values_are_verified_and_repaired(start, systems, system_name):
     systems[system_name].records["", "01"]["name"] = second
     until(lambda: systems["cache"].get("01", "name") == (second if system_name == "erp" else first))
     await_healthy(running)
+
+
+def test_a_row_that_has_crossed_the_filter_unnoticed_leaves_the_cache_and_comes_back(start, systems):
+    running = start(erp=OFTEN + "where = \"name == 'Lamp'\"")
+    systems["erp"].records["", "03"]["name"] = "Desk"
+    until(lambda: not systems["cache"].get("03"))
+    await_passes(running, "erp")
+    await_healthy(running)
+    assert running.node.map("item:03")["name"] == "Lamp"
+    systems["erp"].records["", "03"]["name"] = "Lamp"
+    until(lambda: systems["cache"].get("03"))
+
+
+def test_a_targets_own_spelling_of_a_key_is_no_drift(start, systems):
+    running, cache = start(), systems["cache"]
+    with cache.lock:
+        for key, spelled in (("03", "03   "), ("07", "7")):
+            cache.records["", spelled] = cache.records.pop(("", key)) | {"id": spelled}
+    await_passes(running, "cache", 3)
+    assert (verification(running, "cache")["drift"], len(cache.records)) == (0, 25)

@@ -99,6 +99,11 @@ class AsyncLedger(AsyncHandle):
         at: datetime | None = await self._view("counted_at")
         return at
 
+    async def entries(self) -> list[dict[str, Any]]:
+        """Return the latest count as {level, at}, if there is one, and then each movement as {id, amount, at}."""
+        entries: list[dict[str, Any]] = await self._view("dump")
+        return entries
+
 
 class AsyncBoundedCounter(AsyncHandle):
     """A counter that never goes below zero."""

@@ -12,6 +12,7 @@ from crdtsync.hub.commit.followers import FlowFollower, MapFollower
 from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
 from crdtsync.hub.json_null import JsonNull, as_none
 from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.merge.ledgers import add_entries
 from crdtsync.hub.pieces import ids_in
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
@@ -77,7 +78,8 @@ class Committer:
             flow.hand_over(work)
         concerned: set[FlowFollower] = set()
         try:
-            for batch in _batches(parts_of(work, owns_records=owns_records)):
+            parts = parts_of(work, owns_records=owns_records)
+            for batch in [list(parts)] if work.atomic else _batches(parts):
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)]
                 self._write([*batch, self._logged_changes(work, batch)], ignored_by)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
@@ -103,6 +105,8 @@ class Committer:
                 if part.delete:
                     bucket.delete(f"{part.entity}:{part.keys[0]}", "map")
                 self._update_maps(part.entity, part.updates)
+                for name, entries in part.ledgers.items():
+                    add_entries(bucket.map(f"{part.entity}:{part.keys[0]}").ledger(name), entries)
         for ids in list(self._noted.values()):
             ids.update(id for part in parts for row in part.rows.values() if row for id in ids_in(row))
 

@@ -31,6 +31,7 @@ class Part(Struct):
     updates: dict[str, dict[str, Any]] = {}  # by key, for their maps
     delete: bool = False  # the record's map, before any updates
     expanded: bool = False
+    ledgers: dict[str, list[dict[str, Any]]] = {}  # see `Record.ledgers`
 
     def size(self) -> int:
         """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
@@ -73,7 +74,8 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     updates = record.updates if record.delete else record.unwritten | record.updates
     if not (rows or updates or record.delete):
         return None
-    return Part(rows, records.entity, [record.key], {record.key: updates} if updates else {}, record.delete, True)
+    by_key = {record.key: updates} if updates else {}
+    return Part(rows, records.entity, [record.key], by_key, record.delete, True, record.ledgers)
 
 
 def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:

@@ -25,6 +25,8 @@ class Route:
     fingerprint: str  # of what the flow reads and writes.  When it changes, the flow is backfilled and delivered again
     reading: Mapper  # of the flow that reads the same link, if another one does
     exact: bool  # the system has a log in which every change has a version of its own
+    places: str  # names the rows about keys that differ in the system: of the link, or of a one-way flow
+    moves_rows: bool  # the hub changes keys in place there
 
 
 def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State | None = None) -> dict[str, Route]:
@@ -37,6 +39,10 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         two_way = config.two_way(flow) and not flow.movements
         reader = readers[flow.entity, flow.link] if two_way else flow
         history = connector.coarse_versions or (two_way and not connector.marks_own_writes)
+        writers = [
+            each for each in config.flows if each.outbound and (each.entity, each.link) == (flow.entity, flow.link)
+        ]
+        writer = writers[0] if two_way else flow
         routes[flow.name] = Route(
             flow=flow,
             mapper=Mapper(flow, fields[flow.entity]),
@@ -46,6 +52,8 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             fingerprint=_fingerprint(config, flow, two_way),
             reading=Mapper(reader, fields[flow.entity]),
             exact=connector.marks_own_writes and not history,
+            places=state.digest(flow.entity, link_name(reader) if reader.inbound else [flow.name])[:12],
+            moves_rows=writer.outbound and not (writer.dry_run or reader.dry_run) and connector.renames(writer),
         )
     return routes
 

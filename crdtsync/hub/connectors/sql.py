@@ -8,6 +8,8 @@ from crdtsync.hub import expressions
 from crdtsync.hub.connector import Problem, Unavailable, Write
 from crdtsync.hub.spec import Flow
 
+KEY_TAKEN = "The table {table} has another row with that key. Delete that row, or give it another key."
+
 
 def quote(name: str) -> str:
     """An identifier."""

@@ -5,7 +5,9 @@ The rules for one record in one system are in `links/`.  This package applies th
 | module      | job                                                                |
 |-------------|--------------------------------------------------------------------|
 | `stage`     | gives each reading to the reader of its flow                       |
-| `records`   | finds a reading's records, and shows its snapshot to their links   |
+| `keys`      | finds a reading's records, and renames one whose key has changed   |
+| `records`   | shows a reading's snapshot to the links of its records             |
+| `filters`   | notes that a row has left the flow's `where`, or is back           |
 | `overlaps`  | tells apart the rows of a system that have one key for a while     |
 | `restores`  | keeps echoes from passing on what a restore has reverted           |
 | `settled`   | a compiled shortcut for settled records                            |

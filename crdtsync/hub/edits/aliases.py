@@ -1,10 +1,11 @@
-"""The index from a system's own ids to the keys of records, for events that carry no key."""
+"""The index from a system's own ids to its keys, for events that carry no key or a new one."""
 
 from __future__ import annotations
 
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 
 KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
@@ -21,15 +22,17 @@ def note_aliases(work: Work, route: Route, key: str, event: Event) -> None:
             work.early[row] = dict([*list(refs.items())[-KEYS_MAX:], (key, event.ref)])
 
 
-def is_known(work: Work, route: Route, event: Event) -> bool:
-    return work.get(_row(route, event.aliases[0])) is not None
+def has_had(work: Work, route: Route, event: Event, key: str) -> bool:
+    """Whether the event's row has ever been seen under a key."""
+    return key in (work.get(_row(route, event.aliases[0])) or ())
 
 
 def keys_under(work: Work, route: Route, event: Event) -> list[str]:
-    """The keys that the system has under the event's first alias, except those that another record has taken over."""
-    found = []
-    for key, ref in (work.get(_row(route, event.aliases[0])) or {}).items():
-        link = work.link(work.record(route.flow.entity, key), route.link_prefix)
-        if event.erase or (link.exists and (ref is None or link.ref in (None, ref))):
-            found.append(key)
-    return found
+    """The records that the system has under the event's first alias, except those that another row has taken over."""
+    found, places = {}, Places(work, route)
+    for system_key, ref in (work.get(_row(route, event.aliases[0])) or {}).items():
+        for key in places.records_at(system_key):
+            link = work.link(work.record(route.flow.entity, key), route.link_prefix)
+            if event.erase or (link.exists and (ref is None or link.ref in (None, ref))):
+                found[key] = True
+    return list(found)

@@ -34,9 +34,10 @@ def likeliest(route: Route, reading: Reading, rows: Sequence[tuple[str, Snapshot
         values = reading.values or route.mapper.read(reading.arrival.event.data) or {}
     except Invalid:
         return 0
-    seal = route.mapper.fields.seal
+    seal = route.mapper.fields.comparable
     scores = [
-        sum(known.get(name, UNKNOWN) == value for name, value in seal(key, values).items()) for key, known in rows
+        sum(known.get(name, UNKNOWN) == value for name, value in seal(key, values, known).items())
+        for key, known in rows
     ]
     return scores.index(max(scores))
 
@@ -96,7 +97,7 @@ class Overlaps:
         rest = self.rest(work, record, reading)
         if rest is None:
             return {EXISTS: False}
-        self.forget_one(work, record, reading)
+        self._forget_one(work, record, reading)
         if arrival.event.deleted:
             note_survivor(route, record, arrival)
         return rest.snapshot
@@ -108,8 +109,10 @@ class Overlaps:
         rows, leaving = self._all(work, record, reading, earlier)
         return Rest(rows[-1], is_newcomer=True) if leaving < len(earlier) else Rest(earlier[-1], is_newcomer=False)
 
-    def forget_one(self, work: Work, record: Record, reading: Reading) -> None:
-        """Call it before the link sees the `rest`."""
+    def forget(self, record: Record) -> None:
+        record.rows[self._rows_key(record)] = None
+
+    def _forget_one(self, work: Work, record: Record, reading: Reading) -> None:
         rows, leaving = self._all(work, record, reading, self._earlier(work, record, reading.arrival))
         del rows[leaving]
         transaction, _ = _stored(work, record, self._rows_key(record))

@@ -1,12 +1,15 @@
-"""Finds the records that a reading is about, and shows its snapshot to their links."""
+"""Shows a reading's snapshot to the links of its records."""
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.edits import aliases, restores
+from crdtsync.hub.edits import restores
+from crdtsync.hub.edits.filters import Filter
+from crdtsync.hub.edits.keys import KeyReader, Located
 from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
@@ -24,18 +27,30 @@ log = logging.getLogger("crdtsync.hub")
 class RecordReader:
     """Reads the records of one flow."""
 
-    def __init__(self, route: Route, validator: Validator) -> None:
+    def __init__(self, route: Route, routes: Sequence[Route], validator: Validator, filter: Filter) -> None:
+        """`routes` are those of all flows."""
         self._route, self._flow, self._validator = route, route.flow, validator
         self._fields = route.mapper.fields
-        self._overlaps = Overlaps(route)
+        self._filter, self._overlaps = filter, Overlaps(route)
+        self._keys = KeyReader(route, routes, self._overlaps)
         self.settled = SettledEdits(route, validator)
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
 
     def take(self, work: Work, reading: Reading) -> Finding:
-        """Raises Invalid, and has then changed no link."""
-        arrival, event = reading.arrival, reading.arrival.event
-        keys, replaced_keys = self._keys(work, reading)
-        records = [record for key in keys if not (record := work.record(self._flow.entity, key)).merged.erased]
+        """Raises Invalid, and has then changed no link, except by a rename.  It may commit the unit of work."""
+        if reading.filtered and self._filter.is_stranger(work, reading) and self._keys.is_ordinary(work, reading):
+            return reading.finding("filtered")
+        located, event = self._keys.locate(work, reading), reading.arrival.event
+        if located.is_placed and event.deleted:
+            work.flush()
+        finding = self._take(work, reading, located)
+        if located.is_placed and event.deleted:
+            self._keys.finish(work, reading, located)
+        return finding if located.refusal is None else reading.finding("quarantined", [], located.refusal)
+
+    def _take(self, work: Work, reading: Reading, located: Located) -> Finding:
+        arrival, event, entity = reading.arrival, reading.arrival.event, self._flow.entity
+        records = [record for key in located.keys if not (record := work.record(entity, key)).merged.erased]
         if event.erase and not self._flow.dry_run:
             _request_erasure(work, records, arrival)
             return reading.finding("applied", [record.name for record in records])
@@ -43,41 +58,29 @@ class RecordReader:
         if gone:
             records = [record for record in records if not self._was_never_taken(work, record, arrival)]
         if not records:
-            return reading.finding("ignored")
+            return reading.finding("filtered" if reading.filtered else "ignored")
         if reading.values_error is not None:
             raise reading.values_error
+        left = [work.record(entity, key) for key in located.replaced]
         if reading.values is None and not gone:
-            return reading.finding("filtered")
+            withdrawn = [record.name for record in records + left if self._filter.leave(work, record, reading)]
+            return reading.finding(self._outcome(True) if withdrawn else "filtered", withdrawn)
         snapshots = [(record, self._snapshot(work, record, reading)) for record in records]
-        if not event.aliases and (reading.old_key or reading.is_new_row):
-            self._overlaps.arrive(work, records[0], reading)
-        left = [work.record(self._flow.entity, key) for key in replaced_keys]
         if gone:
             snapshots, left = [], records + left
+        elif not event.aliases and (left or reading.is_new_row):
+            self._overlaps.arrive(work, records[0], reading)
         snapshots += [(record, rest) for record in left if (rest := self._overlaps.leave(work, record, reading))]
+        if located.rest is not None:
+            snapshots.append((work.record(entity, located.rest[0]), located.rest[1]))
         edited = [self._observe(work, record, snapshot, arrival) for record, snapshot in snapshots]
-        return reading.finding(self._outcome(any(edited)), [record.name for record, _ in snapshots])
+        edited += [self._filter.enter(work, record, arrival) for record, _ in snapshots]
+        return reading.finding(self._outcome(any(edited) or located.is_renamed), [each.name for each, _ in snapshots])
 
     def _outcome(self, edited: bool) -> Outcome:
         if not edited:
             return "unchanged"
         return "dry_run" if self._flow.dry_run else "applied"
-
-    def _keys(self, work: Work, reading: Reading) -> tuple[list[str], list[str]]:
-        """(the keys that an event is about, the keys that its record had before)."""
-        key, event = reading.key, reading.arrival.event
-        if key is None:
-            return aliases.keys_under(work, self._route, event), []
-        replaced = []
-        if event.aliases:
-            is_known = aliases.is_known(work, self._route, event)
-            aliases.note_aliases(work, self._route, key, event)
-            replaced = [other for other in aliases.keys_under(work, self._route, event) if other != key]
-            if is_known:  # the old key may be another row's by now
-                return [key], replaced
-        if reading.old_key:
-            replaced.append(reading.old_key)
-        return [key], replaced
 
     def _was_never_taken(self, work: Work, record: Record, arrival: Arrival) -> bool:
         """Deleting a row that the flow has always skipped is no edit.  It is noted, so a late event cannot undo it."""

@@ -18,7 +18,9 @@ from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.merge.policies import is_plain
 from crdtsync.hub.pages import Finding, Invalid
 from crdtsync.hub.records.merged import next_version
-from crdtsync.hub.records.work import Work
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.tracing import context
 
 if TYPE_CHECKING:
@@ -47,11 +49,21 @@ class SettledEdits:
         records = work.entity(self.entity)
         if records.settled is None or self._route.flow.dry_run or restores.is_undecided(work, self._route):
             return None
+        for key in self._unusual_keys(work, records):
+            records.record(key)  # the routine leaves expanded records alone
         self._has_rivals = self._route.two_way or len(records.layout.links) > 1
         is_valid = partial(self._is_valid, work) if self._validator.needed else None
         return compiled.native.SettledReader(
             records.settled, self, records.maps, records.changes, is_valid, next_version(0)
         )
+
+    def _unusual_keys(self, work: Work, records: EntityWork) -> list[str]:
+        """The loaded keys that may stand for another record in the system."""
+        places, spellings = Places(work, self._route), Spellings(work, self._route)
+        if not (places.any or spellings.matter):
+            return []
+        keys, absent = list(records.rows), [key for key, row in records.rows.items() if row is None]
+        return [*places.among(keys), *spellings.among(keys), *spellings.guess(absent)]
 
     def _is_valid(self, work: Work, values: dict[str, Any]) -> bool:
         """`values` are all that the record has."""

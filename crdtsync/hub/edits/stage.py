@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.movements import MovementReader
 from crdtsync.hub.edits.records import RecordReader
 from crdtsync.hub.mapping.validation import Validator
@@ -15,15 +18,30 @@ from crdtsync.hub.spec import HubConfig
 Reader = RecordReader | MovementReader
 
 
-def reader_for(config: HubConfig, route: Route) -> Reader:
-    if route.flow.movements:
-        return MovementReader(route, route.flow.movements, config.hub.retention.movements)
-    return RecordReader(route, Validator(config.entities[route.flow.entity], config.folder))
+def reader_for(config: HubConfig, route: Route, routes: Sequence[Route]) -> Reader:
+    """`routes` are those of all flows."""
+    flow = route.flow
+    if flow.movements:
+        return MovementReader(route, routes, flow.movements, config.hub.retention.movements)
+    with closing(new_connector(config, flow.system)) as connector:
+        filter = Filter(route, lists_records=connector.lists_records(flow))
+    return RecordReader(route, routes, Validator(config.entities[flow.entity], config.folder), filter)
 
 
 def find_edits(readings: Sequence[Reading], readers: Mapping[str, Reader], work: Work) -> list[Finding]:
-    """One finding for each reading, in order.  The records in `work` get the edits.  `readers` are by flow."""
-    flows = {reading.flow.name: reading.flow for reading in readings}
+    """One finding for each reading, in order.  The records in `work` get the edits.  `readers` are by flow.
+
+    A rename commits the unit of work, so the records are loaded only up to the next one.
+    """
+    findings: list[Finding] = []
+    while (start := len(findings)) < len(readings):
+        end = next((place + 1 for place in range(start, len(readings)) if readings[place].old_key), len(readings))
+        findings += _find_until_flushed(readings[start:end], readers, work)
+    return findings
+
+
+def _find_until_flushed(readings: Sequence[Reading], readers: Mapping[str, Reader], work: Work) -> list[Finding]:
+    flows, flushes = {reading.flow.name: reading.flow for reading in readings}, work.flushes
     for entity in {flow.entity for flow in flows.values()}:
         _load(work.entity(entity), [reading for reading in readings if reading.flow.entity == entity])
     shortcuts = {name: each.settled.reader(work) for name in flows if isinstance(each := readers[name], RecordReader)}
@@ -32,13 +50,16 @@ def find_edits(readings: Sequence[Reading], readers: Mapping[str, Reader], work:
         name = reading.flow.name
         finding = shortcut.take(reading) if (shortcut := shortcuts.get(name)) and not reading.is_new_row else None
         findings.append(finding or _find(reading, readers[name], work))
+        if finding is None and work.flushes != flushes:
+            break
     return findings
 
 
 def _load(records: EntityWork, readings: list[Reading]) -> None:
     """Read the store once for the page.  An echo merges nothing, so it does not need its record's map."""
     records.load([reading.key for reading in readings if reading.key is not None])
-    records.load_maps(each.key for each in readings if each.key is not None and not each.arrival.event.own)
+    edits = (each for each in readings if not (each.arrival.event.own or each.filtered))
+    records.load_maps(each.key for each in edits if each.key is not None)
 
 
 def _find(reading: Reading, reader: Reader, work: Work) -> Finding:
@@ -47,8 +68,6 @@ def _find(reading: Reading, reader: Reader, work: Work) -> Finding:
         return reading.finding("duplicate")
     if arrival.event.error or reading.error:
         return reading.finding("quarantined", [], reading.error or Invalid(arrival.event.error))
-    if reading.filtered:
-        return reading.finding("filtered")
     try:
         return reader.take(work, reading)
     except Invalid as error:

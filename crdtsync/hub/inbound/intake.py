@@ -42,7 +42,8 @@ class Intake:
         self.gaps = Gaps(pipeline, self.routes, verified)
         self.filling: set[str] = set()  # see `Origin.filling`
         self._mappings = [FlowMapping(route.mapper) for route in self.routes]
-        self._readers = {route.flow.name: reader_for(pipeline.config, route) for route in self.routes}
+        all_routes = list(pipeline.routes.values())
+        self._readers = {route.flow.name: reader_for(pipeline.config, route, all_routes) for route in self.routes}
         self._quarantine = Quarantine(pipeline, system)
         self._reporter = Reporter(pipeline, system)
         is_plain = self._reporter.logs_plainly and pipeline.spans is None

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from crdtsync.hub import codec
 from crdtsync.hub.links.edit import (
@@ -60,12 +61,21 @@ class Link(Struct, array_like=True):
     history: History | None = None
     unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
     traces: list[str] = []  # the trace contexts of those edits, while tracing is on
+    outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
 
     # -- what the system has
 
     @property
     def exists(self) -> bool:
         return bool(self.pending.get(EXISTS, self.known.get(EXISTS)))
+
+    @property
+    def may_exist(self) -> bool:
+        """Also until the system's events have shown what became of the hub's creation or deletion of the record."""
+        written = self.written.get(EXISTS)
+        is_unechoed = self.history is None and written is not None and written.seen != written.time
+        is_unanswered = self.intent is not None and self.intent.creates
+        return self.exists or bool(self.known.get(EXISTS)) or is_unechoed or is_unanswered
 
     @property
     def deleted_since_creation(self) -> bool:
@@ -123,7 +133,7 @@ class Link(Struct, array_like=True):
     def _missed(self, name: str, version: Version) -> bool:
         """Whether a late event has the newest value of a field, because later events did not send the field."""
         existence = self.edits.get(EXISTS)
-        if not self.known[EXISTS] or (existence is not None and existence.old is False):
+        if not self.known.get(EXISTS) or (existence is not None and existence.old is False):
             return False  # the event may be from before a deletion
         return name != EXISTS and (name not in self.known or self.versions.get(name, math.inf) < version)
 
@@ -166,7 +176,7 @@ class Link(Struct, array_like=True):
     def _history(self) -> History:
         if self.history is None:
             self.history = History()
-            if self.known:  # the flow has become two-way
+            if self.known or self.edits:  # the flow has become two-way, or the edits are from another key
                 base = self.history.base
                 base.version, base.edits = self.version, dict(self.edits)
                 base.values = {name: [value] for name, value in self.known.items()}
@@ -305,11 +315,15 @@ class Link(Struct, array_like=True):
 
     def pack(self, policies: Mapping[str, str]) -> bytes:
         """The link's row.  A history that does not fit into a row is shortened."""
-        packed = codec.pack(self)
+        packed = self._packed()
         while len(packed) > ROW_BYTES_MAX and self.history and self.history.moments:
             self.history.prune(policies, None, keep=len(self.history.moments) // 2)
-            packed = codec.pack(self)
+            packed = self._packed()
         return packed
+
+    def _packed(self) -> bytes:
+        """A hub of format 1 refuses a row that has `outside`."""
+        return codec.pack(astuple(self)[:-1] if self.outside is None else self)
 
     @staticmethod
     def unpack(packed: bytes) -> Link:

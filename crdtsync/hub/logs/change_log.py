@@ -28,7 +28,9 @@ COMPRESSION_LEVEL = 1
 STARTS = state.ROOT + "changes-from/"  # + entity: changes that were committed up to this time may be missing
 CHANGE_ID = re.compile(r"([0-9a-f]{6})-([0-9]{1,14})")  # a digest of its segment, and its number there
 
-ChangeKind = Literal["create", "update", "delete", "erase"]
+# A record that gets a new key has a `rename` under that, and a `vacate` under the old key unless another record has
+# taken it.  `withdraw` and `restore`: its row has left or re-entered a flow's filter.  These four change no field.
+ChangeKind = Literal["create", "update", "delete", "erase", "rename", "vacate", "withdraw", "restore"]
 
 
 class ChangedRecord(Struct, array_like=True, gc=False):
@@ -60,6 +62,8 @@ class Change(ChangedRecord, gc=False, omit_defaults=True):
     old: dict[str, Any] | None
     new: dict[str, Any] | None
     movement: Movement | None = None  # such a change has no other field
+    other_key: str = ""  # of a rename the old key, and of a `vacate` the new one
+    other_version: int = 0  # of a rename, the record's last under the old key
 
 
 class Entry(NamedTuple):

@@ -54,6 +54,17 @@ def load_all(store: State) -> dict[str, Cursor]:
     return {item.key.removeprefix(state.CURSORS): _decode(item.value) for item in store.bucket.items(state.CURSORS)}
 
 
+def may_lack(store: State, cursor: Cursor, version: int) -> bool:
+    """Whether the flow may not have delivered the change that gave a record this version.  Versions are times."""
+    log = ChangeLog(store)
+    for segment, end in log.ends(cursor.entity).items():
+        if cursor.unread(segment, end):
+            page = log.page(cursor.entity, segment, cursor.position(segment).page)
+            if page is None or min(each.version for each in page.changed_records()) <= version:
+                return True
+    return False
+
+
 def lag(store: State, cursor: Cursor) -> Lag:
     log, changes, oldest = ChangeLog(store), 0, time.time()
     for segment, end in log.ends(cursor.entity).items():

@@ -9,7 +9,7 @@ from crdtsync.hub import codec
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX, LargeRecord, LargeValues, may_need_references
 from crdtsync.hub.mapping.values import SIMPLE, converter, plain
 from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pieces import has_references
+from crdtsync.hub.pieces import Reference, has_references
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity
 from crdtsync.hub.state import State
@@ -58,6 +58,16 @@ class Fields:
         for name, text in references.items():
             self._large.store(key, text, sealed[name], is_held=bool(held) and held[0].get(name) == text)
         return LargeRecord(sealed | references)
+
+    def resealed(self, key: str, name: str, value: str) -> str:
+        """A sealed value as `seal` gives it once the record has another key.  A reference stays one."""
+        assert self.cipher is not None
+        sealed = self.cipher.seal(self._clear(value), f"{self.entity.name}:{key}/{name}")
+        if self._large is None or Reference.parse(value) is None:
+            return sealed
+        text = Reference.to(codec.pack(sealed)).text(encrypted=True)
+        self._large.store(key, text, sealed, is_held=True)
+        return text
 
     def comparable(self, key: str, values: dict[str, Any], *held: Mapping[str, Any]) -> dict[str, Any]:
         """What `seal` would return, without writing anything."""

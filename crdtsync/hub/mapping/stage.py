@@ -59,9 +59,9 @@ def _read(arrival: Arrival, mapper: Mapper) -> Reading:
         return reading
     gone = event.deleted or event.erase
     try:
-        if flow.where and not gone and mapper.sent_key(event.data) and not mapper.matches(event.data):
-            reading.filtered = True
-            return reading
+        reading.filtered = (
+            bool(flow.where) and not gone and mapper.sent_key(event.data) and not mapper.matches(event.data)
+        )
         reading.key = mapper.key(event.data)
         if reading.key is None:
             if not event.aliases or (mapper.sent_key(event.data) and not gone):
@@ -69,9 +69,9 @@ def _read(arrival: Arrival, mapper: Mapper) -> Reading:
         elif event.previous and (old_key := mapper.key(event.previous)) != reading.key:
             reading.old_key, reading.is_new_row = old_key, old_key is None and mapper.sent_key(event.previous)
     except Invalid as error:
-        reading.error = error
+        reading.error = None if reading.filtered else error
         return reading
-    if not gone:
+    if not (gone or reading.filtered):
         try:
             reading.values = mapper.read(event.data)
         except Invalid as error:

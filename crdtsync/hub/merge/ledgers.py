@@ -7,7 +7,7 @@ write changes nothing.
 from __future__ import annotations
 
 import time
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.edit import INITIAL, NEVER, TICK, UNKNOWN
@@ -16,10 +16,14 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.candidates import set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
-from crdtsync.hub.records.merged import Winner
+from crdtsync.hub.records.departures import present_key
+from crdtsync.hub.records.merged import Winner, is_parking_key
 from crdtsync.hub.records.record import Record, Source
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
+
+if TYPE_CHECKING:
+    from crdtsync import Ledger
 
 
 class LevelChange(NamedTuple):
@@ -78,6 +82,12 @@ class Ledgers:
         work.state.bucket.map(record.name).ledger(name).count(level, at=at)
         record.merged.winners[name] = Winner(RESOLUTION, at)
 
+    def forward(self, work: Work, record: Record, name: str) -> None:
+        """Pass on what was posted to a key after its record had left, as by a till that was offline."""
+        key, bucket = present_key(work, record.entity, record.key, record.merged.version - 1), work.state.bucket
+        if key != record.key and (work.record(record.entity, key).merged.exists or is_parking_key(key)):
+            add_entries(bucket.map(f"{record.entity}:{key}").ledger(name), bucket.map(record.name).ledger(name).entries)
+
     def _last_level(self, record: Record, name: str) -> int | None:
         """At the last merge, even if that was below the field's `min`."""
         level = self._conflicts.negative_level(record, name)
@@ -131,6 +141,15 @@ class Ledgers:
             self._conflicts.open(record, name, spec, "negative", [_undated("ledger", "", level)])
         else:
             self._conflicts.close(record, name, "lapsed", level, reason="The level has recovered.")
+
+
+def add_entries(ledger: Ledger, entries: list[dict[str, Any]]) -> None:
+    """Those of another ledger, with their ids and times."""
+    for entry in entries:
+        if "id" in entry:
+            ledger.post(entry["id"], entry["amount"], at=entry["at"])
+        else:
+            ledger.count(entry["level"], at=entry["at"])
 
 
 def _source_of_count(record: Record, name: str, count: Candidate) -> Source:

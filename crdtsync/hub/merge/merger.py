@@ -14,9 +14,9 @@ from crdtsync.hub.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain
-from crdtsync.hub.merge.publishing import Earlier, publish
+from crdtsync.hub.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable
-from crdtsync.hub.records.merged import Decision, Winner
+from crdtsync.hub.records.merged import Decision, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import POLICIES, STORE
@@ -40,6 +40,7 @@ class Merger:
         """
         specs = fields.entity.fields
         self.fields, self._routes, self._conflicts = fields, routes, conflicts
+        self._filters = [route for route in routes if route.flow.where or route.flow.transform]
         self._policies = Policies(specs)
         self._service_edits = ServiceEdits(fields, self._policies)
         self._ledgers = Ledgers(fields, routes, conflicts)
@@ -60,6 +61,8 @@ class Merger:
     def merge(self, work: Work, record: Record) -> None:
         """Bring the record's merged state up to date, and set what its map has to get."""
         merged, records = record.merged, work.entity(record.entity)
+        if is_parking_key(record.key):
+            return
         stored = records.map_of(record.key) | record.unwritten
         if merged.erased:
             record.delete = bool(stored)
@@ -81,11 +84,31 @@ class Merger:
             record.updates |= self._map_updates(record, stored)
         else:
             record.delete = existed or not stored.keys() <= self.fields.ledgers
+            for name in stored.keys() & self.fields.ledgers if merged.moved else ():
+                self._ledgers.forward(work, record, name)
+                record.delete = True
+        has_turned = self._merge_withdrawal(record)
         if merged.mirrored and record.dirty.keys() >= record.links.keys():  # its link is stored in full now
             merged.mirrored, record.merged_changed = None, True
-        if merged.values != before or merged.exists != existed or levels:
+        if merged.values != before or merged.exists != existed or levels or has_turned:
             earlier = Earlier(before, () if merged.exists else self._overwritable(record, winners))
             records.changes += publish(record, earlier if existed else None, levels)
+        if has_turned and merged.exists:
+            records.changes.append(withdrawal(record))
+
+    def _merge_withdrawal(self, record: Record) -> bool:
+        """A row that has left its flow's filter withdraws the record, unless another still matches a `where`.
+
+        Returns whether that has changed.
+        """
+        links = [(route.flow, record.links[route.link_prefix]) for route in self._filters]
+        has_left = any(flow.deletes and link.outside is not None for flow, link in links)
+        matches = any(flow.where and link.outside is None and link.known.get(EXISTS) for flow, link in links)
+        was_withdrawn, record.merged.withdrawn = (
+            record.merged.withdrawn,
+            record.merged.exists and has_left and not matches,
+        )
+        return record.merged.withdrawn != was_withdrawn
 
     def _overwritable(self, record: Record, winners: dict[str, Winner]) -> set[str]:
         """The fields in which an edit by the system of the record's last event would simply have won."""
@@ -118,7 +141,7 @@ class Merger:
         if last.value:
             if last.time <= merged.deleted_at:
                 return
-            merged.exists = True
+            merged.exists, merged.moved = True, None
         elif merged.exists or last.time > merged.deleted_at:
             self._delete(record, last.time)
         set_winner(record, EXISTS, last)

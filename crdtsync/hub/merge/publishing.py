@@ -48,6 +48,12 @@ def publish(record: Record, earlier: Earlier | None, levels: Sequence[LevelChang
     return changes
 
 
+def withdrawal(record: Record) -> Change:
+    """The change by which a record that was just published has been withdrawn or restored."""
+    source = record.cause.source if record.cause.system else _source(record, EXISTS)
+    return _change(record, "withdraw" if record.merged.withdrawn else "restore", source, {}, {})
+
+
 def _creation(record: Record) -> list[Change]:
     final, events, source = record.merged.values, record.cause.events, _source(record, EXISTS)
     stepwise = _stepwise_fields(record) if source.system == record.cause.system else set()

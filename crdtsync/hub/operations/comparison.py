@@ -18,6 +18,7 @@ from crdtsync.hub.operations.listing import Known, Listed, Listing
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Side
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.spelling import plain_form
 from crdtsync.hub.state import State
 
 KEYS_AT_ONCE = 1000
@@ -77,6 +78,7 @@ class Comparison:
         self._all_skipped = self._all_agreed = True
         self.listing = Listing(store, side, connector, known)
         self._known.agreed_at = None
+        self._strangers = KeySet()  # the plain forms of a target's keys that have no record
         self.started = time.time()
         self.read = 0  # records that the system has
         self.keyless = 0  # of them, those without a readable key
@@ -96,6 +98,8 @@ class Comparison:
         self.read += len(page.records) + len(page.keyless)
         self.keyless += len(page.keyless)
         mismatches = self.compare(page.records)
+        if not self._side.flow.inbound:
+            self._strangers.update(plain_form(each.key) for each in mismatches if not each.merged.version)
         has_agreed = not (mismatches or page.keyless)
         self._all_skipped, self._all_agreed = False, self._all_agreed and has_agreed
         if page.range is not None:
@@ -125,9 +129,14 @@ class Comparison:
             self._seen.update(page.keys)
             self._on_step(False)
         for keys in chunks(record_keys(self._store, self._side.flow.entity), KEYS_AT_ONCE):
-            if found := self.expected(self._seen.absent(keys)):
+            if found := self.expected(self._unlike_strangers(self._seen.absent(keys))):
                 yield found
             self._on_step(False)
+
+    def _unlike_strangers(self, keys: list[str]) -> list[str]:
+        """Without the keys that a target may have in its own spelling, such as 7 for 007."""
+        forms = set(self._strangers.absent([plain_form(key) for key in keys]))
+        return [key for key in keys if plain_form(key) in forms]
 
     def expected(self, keys: list[str]) -> list[Mismatch]:
         """Of records that were not listed, those that the system should have had all through the pass."""
@@ -166,4 +175,4 @@ class Comparison:
         """At the last known version, so that anything that the system reports afterwards overrides it."""
         route = self._side.route
         after = math.nextafter(version, math.inf) if route.rules.history else version
-        return Event("", route.mapper.key_data(key), deleted=True, version=after)
+        return Event("", self._side.key_data(self._store, key), deleted=True, version=after)

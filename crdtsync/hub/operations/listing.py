@@ -137,6 +137,7 @@ class Listing:
                     page.keyless.append(str(error))
             if event.time is None:
                 event.time = asked
+        page.records = self._side.located(self._store, page.records)
         return page
 
 

@@ -9,15 +9,19 @@ from msgspec.structs import astuple, replace
 from crdtsync.hub import codec, expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
+from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.operations.sameness import same
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pieces import Reference
 from crdtsync.hub.records.merged import Merged, Published
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import Creation, Settled
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.stored import is_settled, read_published
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.spelling import originals
 from crdtsync.hub.state import State
 
 Records = list[tuple[str, Event]]  # a system's, with their keys
@@ -68,6 +72,21 @@ class Side:
         if (key := self.route.mapper.key(event.data)) is None:
             raise Invalid(f"The record has no key: `{self.flow.key}` is missing or empty.")
         return key
+
+    def located(self, store: State, records: Records) -> Records:
+        """Rows with their own keys, as rows with their records' keys.  A row that belongs to no record is left out."""
+        work = Work(store)
+        places = Places(work, self.route)
+        if not (places.any or Spellings(work, self.route).any):
+            return records
+        found = ((places.record_key(key), event) for key, event in records)
+        return [(key, event) for key, event in found if key is not None]
+
+    def key_data(self, store: State, key: str) -> dict[str, Any]:
+        """The key of a record's row, in the system's shape."""
+        work = Work(store)
+        location = Places(work, self.route).system_key(key) or key
+        return self.route.mapper.key_data(Spellings(work, self.route).of(location))
 
     def leaves_out(self, event: Event) -> bool:
         """Whether the `where` of a flow that reads excludes the record."""
@@ -128,7 +147,12 @@ class Side:
             return [Difference("invalid", found=str(error))]
 
     def _differences(self, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
-        if (values := self.values(event)) is None:
+        values = self.values(event)
+        if self._has_crossed_filter(values, link):
+            return [
+                Difference("differing", "where" if self.flow.where else "transform", values is not None, values is None)
+            ]
+        if values is None:
             return []
         if not merged.exists:
             kept = link.exists and not merged.erased and not (self.writer and self.writer.flow.deletes)
@@ -144,13 +168,20 @@ class Side:
                 found.append(Difference("differing", name, value, expected, name in fields.personal))
         return found
 
+    def _has_crossed_filter(self, values: dict[str, Any] | None, link: Link) -> bool:
+        """Whether the row has left the flow's filter, or has come back, without the hub's knowing."""
+        if values is not None:
+            return link.outside is not None
+        return self.flow.deletes and link.outside is None and bool(link.known.get(EXISTS))
+
     def is_news(self, key: str, event: Event, link: Link) -> bool:
         """Whether the hub has missed this state of the record, as opposed to having a write outstanding."""
         if not self.flow.inbound:
             return False
         try:
-            if (values := self.values(event)) is None:
-                return False
+            values = self.values(event)
+            if values is None or link.outside is not None:
+                return self._has_crossed_filter(values, link)
             values = self.route.mapper.fields.comparable(key, values, link.known)
         except (Invalid, ValueError):
             return True  # it becomes a dead letter
@@ -166,6 +197,16 @@ class Side:
 
 class Target(Side):
     """A system that the hub only writes.  It should have what the flow would write now."""
+
+    def located(self, store: State, records: Records) -> Records:
+        """A target does not tell the hub how it spells keys, so what a column's type does to them is undone here."""
+        prefix, keys = state.merged_prefix(self.flow.entity), dict(records)
+        unknown = [key for key, row in zip(keys, store.rows.packed(prefix, keys), strict=True) if row is None]
+        single = self.flow.key_paths[0] if len(self.flow.key_paths) == 1 else ""
+        pairs = [(key, each) for key in unknown for each in originals(key, keys[key].data.get(single))]
+        rows = store.rows.packed(prefix, [original for _, original in pairs])
+        found = {key: original for (key, original), row in zip(pairs, rows, strict=True) if read_published(row).exists}
+        return super().located(store, [(found.get(key, key), event) for key, event in records] if found else records)
 
     def states(self, store: State, keys: list[str]) -> list[tuple[Merged, Link]]:
         """As flows that only write see them."""

@@ -19,6 +19,7 @@ from crdtsync.hub.connector_faults import check_events
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues
 from crdtsync.hub.outbound.backlog import Backlog, Due
+from crdtsync.hub.outbound.moves import Mover
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.outbound.weights import fitting
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.hub")
 
 LINGER = 0.02  # s for which the normal tier lets changes gather
+MOVING_SECONDS = 0.5  # of renames between two batches of other records
 STALE_ROUNDS = 3  # then a record that keeps changing in the system waits for the next batch
 OUTCOMES = {"ok": "delivered", "retry": "retried", "stale": "retried", "rejected": "dead"}  # by a result's status
 
@@ -49,6 +51,8 @@ class Delivery:
         self.worker = Worker(pipeline, queues.outbox(flow.name), self._run, flow.system, [flow])
         self._planner = TwoWay(pipeline, route) if route.two_way else OneWay(pipeline, route)
         self._writer = Writer(flow, self._planner, self.worker)
+        self._mover = Mover(pipeline, route, self._planner, self.worker, source) if route.moves_rows else None
+        self._moving = False  # the mover has more to do
         self._size = min(flow.batch_size, max(1, int(flow.rate))) if flow.rate else flow.batch_size
         self._serving = False  # the last look at the operators' requests found some
         self._spans = _spans(pipeline, route)
@@ -89,7 +93,8 @@ class Delivery:
     def _deliver_next_batch(self, backlog: Backlog) -> Due | None:
         flow, behind = self._flow, self._pipeline.behind
         asked = time.time()
-        due = backlog.next(0 if flow.tier == "batch" or flow.name in behind or self._serving else WAKE)
+        is_busy = flow.name in behind or self._serving or self._moving
+        due = backlog.next(0 if flow.tier == "batch" or is_busy else WAKE)
         if due is not None:
             self._go_on()
             if flow.tier != "critical":
@@ -98,12 +103,27 @@ class Delivery:
                 behind.add(flow.name)
             self._deliver(due.keys)
             backlog.commit()
+        self._move_rows()
         if due is None or not due.more:
             behind.discard(flow.name)
-            self.delivered_until = asked
+            self.delivered_until = self.delivered_until if self._moving else asked
         return due
 
+    def _move_rows(self) -> None:
+        """Carry out renames for a while, and deliver the records that have waited for them."""
+        if (mover := self._mover) is None:
+            return
+        deadline, self._moving = time.monotonic() + MOVING_SECONDS, mover.advance()
+        while self._moving and time.monotonic() < deadline:
+            self._go_on()
+            self._moving = mover.advance()
+        if mover.freed:
+            self._deliver(list(mover.freed))
+            mover.delivered()
+
     def _pause_after(self, due: Due | None) -> float:
+        if self._moving:
+            return 0
         if self._flow.tier == "batch" and due is None:
             return self._flow.every
         if self._flow.tier == "normal" and due is not None and not due.more:
@@ -163,6 +183,8 @@ class Delivery:
     def _plan(self, keys: list[str], force: bool) -> list[Item]:
         """Make the reads that a first plan asks for, and plan again."""
         plan = self._planner.plan(keys, force=force)
+        if self._mover is not None:
+            self._mover.notice(plan.placed, force=force)
         if not (plan.refs or plan.catch_up):
             return plan.items
         if plan.refs and self.worker.connector.can("fetch"):

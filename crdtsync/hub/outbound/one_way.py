@@ -17,8 +17,10 @@ from crdtsync.hub.packed import PackedWrite
 from crdtsync.hub.pages import Invalid, Item, PackedItem, Plan
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import VERSION_STEP, Published
-from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.spelling import plain_form
 
 IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
 
@@ -44,15 +46,20 @@ class OneWay:
 
     def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
         """`force` writes even what was delivered before.  It never asks for reads, so there is no `earlier` plan."""
+        prefix = state.merged_prefix(self._flow.entity)
+        rows, placed = self._rows.packed(prefix, keys), list[str]()
+        # After the rows, so that a rename which they show is noticed.  Only this thread removes the last place.
+        if self._route.moves_rows and Places(Work(self._pipeline.state), self._route).any:
+            with self._pipeline.lock:
+                keys, placed = Places(Work(self._pipeline.state), self._route).writable(keys)
+                rows = self._rows.packed(prefix, keys)
         # Targets that compare versions or ids must not take a forced write for a repeat.
         extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
-        rows = self._rows.packed(state.merged_prefix(self._flow.entity), keys)
         built = [None] * len(keys) if force else self._built(keys, rows)
         items = [
-            item or self._planned(key, read_published(row), extra, force)
-            for key, row, item in zip(keys, rows, built, strict=True)
+            item or self._planned(key, row, extra, force) for key, row, item in zip(keys, rows, built, strict=True)
         ]
-        return Plan([item for item in items if item is not None])
+        return Plan([item for item in items if item is not None], placed=placed)
 
     def _built(self, keys: Sequence[str], rows: list[bytes | None]) -> Sequence[Item | None]:
         """The items that the compiled routines can build."""
@@ -62,8 +69,9 @@ class OneWay:
             return builder.packed_records(keys, rows, self._id, xxh3_64_hexdigest, PackedWrite, PackedItem)
         return builder.whole_records(keys, rows, self._id, xxh3_64_hexdigest)
 
-    def _planned(self, key: str, record: Published, extra: int, force: bool) -> Item | None:
-        if not record.version:
+    def _planned(self, key: str, row: bytes | None, extra: int, force: bool) -> Item | None:
+        record = read_published(row)
+        if not record.version or (not record.exists and self._has_moved_away(key, row, force)):
             return None
         item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
         if item is not None:
@@ -71,6 +79,11 @@ class OneWay:
             item.write.forced = force
             item.write.id = f"{self._id}-{state.short_digest(key)}-{item.write.version:x}"
         return item
+
+    def _has_moved_away(self, key: str, row: bytes | None, force: bool) -> bool:
+        """A key that a row has left needs no deletion.  One that the target may take for the new key must have none."""
+        moved = read_merged(row).moved if self._route.moves_rows else None
+        return moved is not None and (not force or plain_form(moved.key) == plain_form(key))
 
     def _item(self, key: str, record: Published) -> Item | None:
         if not record.exists:
@@ -97,6 +110,17 @@ class OneWay:
 
     def _sent_key(self, key: str) -> str:
         return state.SENT + state.digest(self._flow.name, key)
+
+    def may_have(self, key: str) -> bool:
+        """Whether the flow may have written a row with this key."""
+        return not self._remembers or bool(self._rows.get(self._sent_key(key), self._unnoted))
+
+    def moved(self, work: Work, key: str, to: str) -> None:
+        """The target's row under a key is under `to` now, or deleted if that is empty."""
+        if self._remembers and self.may_have(key):
+            work.late[self._sent_key(key)] = "" if self._unnoted else None
+            if to:
+                work.late[self._sent_key(to)] = IN_DOUBT
 
     def sending(self, items: list[Item]) -> None:
         """Store what has to survive a crash during the write."""

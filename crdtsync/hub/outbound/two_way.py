@@ -18,8 +18,10 @@ from crdtsync.hub.outbound.items import item_for_intent
 from crdtsync.hub.outbound.settled import SettledWrites
 from crdtsync.hub.pages import Invalid, Item, Plan
 from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.merged import Merged, is_parking_key
+from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 
 
@@ -40,6 +42,7 @@ class TwoWay:
         plan, wanted = Plan(), []
         with self._pipeline.work() as work:
             records = work.entity(self._flow.entity)
+            keys, plan.placed = Places(work, self._route).writable(keys)
             records.load(keys)
             for key in self._settled.plan(records, keys, plan.items):
                 record = records.record(key)
@@ -49,7 +52,19 @@ class TwoWay:
             for record, link, intent in () if plan.refs or plan.catch_up else wanted:
                 if item := self._item(record, link, intent):
                     plan.items.append(item)
+            self._spell(work, plan.items)
+            self._pipeline.in_flight[self._route.link_prefix] = plan.items
         return plan
+
+    def _spell(self, work: Work, items: list[Item]) -> None:
+        """Address rows as the system spells their keys, and note the creations, from which spellings are learned."""
+        spellings = Spellings(work, self._route)
+        created = [item.write.key for item in items if item.intent and item.intent.creates]
+        if created and not self._flow.dry_run:
+            spellings.creating(created)
+        for item in items if spellings.any else ():
+            if not (item.error or (item.intent and item.intent.creates)):
+                item.write.key_data = self._mapper.key_data(spellings.of(item.write.key))
 
     def _consider(self, plan: Plan, record: Record, link: Link, force: bool, earlier: Plan | None) -> Intent | None:
         """The write that a record needs, if any.  Reads that have to come first are added to `plan`."""
@@ -126,7 +141,7 @@ class TwoWay:
     def unanswered(self, items: list[Item]) -> None:
         """The system may or may not have applied these."""
         with self._pipeline.work() as work:
-            for record in work.records(self._flow.entity, [item.write.key for item in items]):
+            for record in work.records(self._flow.entity, [item.renamed_to or item.write.key for item in items]):
                 self._note_failed_attempt(record, work.link(record, self._route.link_prefix))
 
     def _note_failed_attempt(self, record: Record, link: Link) -> None:
@@ -141,6 +156,10 @@ class TwoWay:
         with self._pipeline.work() as work:
             records = work.entity(self._flow.entity)
             records.load([item.write.key for item in items])
+            for item in items:
+                if item.renamed_to:
+                    records.record(item.write.key)  # which keeps the compiled routine from that key's present record
+            self._learn_spellings(work, items, results)
             taken = self._settled.confirm(records, items, results, now)
             for item, result, is_taken in zip(items, results, taken, strict=True):
                 if not is_taken:
@@ -148,10 +167,25 @@ class TwoWay:
                 elif self.failures.any:
                     self.failures.note(work, item, result, 0)
 
+    def _learn_spellings(self, work: Work, items: list[Item], results: list[Result]) -> None:
+        answered = [
+            (item.write.key, result)
+            for item, result in zip(items, results, strict=True)
+            if item.intent and item.intent.creates and result.status != "retry"
+        ]
+        if answered:
+            spellings = Spellings(work, self._route)
+            spellings.created(key for key, _ in answered)
+            for key, result in answered:
+                if result.status == "ok" and result.event is not None:
+                    spellings.learn_from(key, result.event)
+
     def _confirm(self, work: Work, item: Item, result: Result, now: float, attempts: int) -> None:
         assert item.intent is not None
         route, event = self._route, result.event
-        record = work.record(self._flow.entity, item.write.key)
+        record = work.record(self._flow.entity, item.renamed_to or item.write.key)
+        if is_parking_key(record.key) and record.merged.moved is None:  # it was deleted, and has no key any more
+            return
         link = work.link(record, route.link_prefix)
         if result.status == "retry":
             self._store_link(record, link.unanswered(route.rules))
@@ -166,7 +200,7 @@ class TwoWay:
         self._store_link(record, link.answered(route.rules, intent, after, version, when, applied=applied))
         if event is not None and event.ref is not None:
             link.ref = event.ref
-            note_aliases(work, route, record.key, event)
+            note_aliases(work, route, item.write.key, event)
         if record.merged.erased:
             record.links[route.link_prefix] = link.erased()
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import time
+from typing import Protocol
 
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.connector_faults import check_results, describe
 from crdtsync.hub.json_null import as_none
-from crdtsync.hub.outbound.one_way import OneWay
-from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.pages import Item
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.worker import Worker, explain
@@ -25,8 +25,18 @@ def _without_json_null(write: Write) -> Write:
     return dataclasses.replace(write, data=data, changed=as_none(write.changed), known=known)
 
 
+class Planner(Protocol):
+    """Whatever has planned the items."""
+
+    failures: Failures
+
+    def sending(self, items: list[Item]) -> None: ...
+
+    def unanswered(self, items: list[Item]) -> None: ...
+
+
 class Writer:
-    def __init__(self, flow: Flow, planner: OneWay | TwoWay, worker: Worker) -> None:
+    def __init__(self, flow: Flow, planner: Planner, worker: Worker) -> None:
         self._flow, self._planner, self._worker = flow, planner, worker
         self._may_have_json_null = copies_json_null(worker.pipeline.config, flow)
         self._free_at = 0.0  # when the rate limit allows the next write

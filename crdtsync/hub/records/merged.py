@@ -9,18 +9,36 @@ import time
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
-from crdtsync.hub import codec
+from crdtsync.hub import codec, state
 from crdtsync.hub.links.edit import NEVER, Edit, Time
 from crdtsync.hub.tracing.context import TraceMark
 
 VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
 HOLDING = ("manual", "review", "error")  # kinds of open conflict that freeze a field
+PARKING = "~moving-"  # starts the key of a parked record; see `merge/renaming.py`
 
 
 def next_version(version: int) -> int:
     """Microseconds since 1970, in steps, and always growing."""
     return max(version + VERSION_STEP, time.time_ns() // (1000 * VERSION_STEP) * VERSION_STEP)
+
+
+def parking_key(key: str, version: int) -> str:
+    return PARKING + state.digest(key, version)[:16]
+
+
+def is_parking_key(key: str) -> bool:
+    return key.startswith(PARKING)
+
+
+class Moved(Struct, array_like=True, frozen=True):
+    """Under a key that a record has left: where it went.  Of a parked record: where it was, and who parked it."""
+
+    key: str
+    version: int
+    link: str = ""  # its prefix
 
 
 class Winner(Struct, array_like=True, gc=False):
@@ -52,7 +70,7 @@ class Published(Struct, array_like=True):
     version: int = 0  # 0: the hub has never had the record
     time: Time = 0  # of the last change, in its source
     correlation: str = ""
-    exists: bool = False
+    exists: bool = False  # as stored, false for a record that is withdrawn
     erased: bool = False
     values: dict[str, Any] = {}
 
@@ -68,6 +86,8 @@ class Provenance(Struct, array_like=True):
     inputs: dict[str, str]
     mirrored: dict[str, Edit] | None
     last_settled: bytes | None = None
+    moved: Moved | None = None
+    withdrawn: bool = False
 
 
 class Merged(Published):
@@ -81,6 +101,8 @@ class Merged(Published):
     # Only the node that runs a system writes the row of its link.  Until it has, the link is derived from one of these.
     mirrored: dict[str, Edit] | None = None  # the edits of a link in the short form of format 1
     last_settled: bytes | None = None  # the record's row before it expanded
+    moved: Moved | None = None
+    withdrawn: bool = False  # it exists, but its row has left a flow's filter, so one-way flows take it for deleted
 
     def open_conflict(self, name: str) -> str:
         """The kind of the open conflict about a field, or ""."""
@@ -109,7 +131,12 @@ class Merged(Published):
             self.inputs,
             self.mirrored,
             self.last_settled,
+            self.moved,
+            self.withdrawn,
         )
-        row = [self.version, self.time, self.correlation, self.exists, self.erased, self.values, codec.pack(provenance)]
+        # A hub of format 1 refuses the last two fields.
+        packed = codec.pack(provenance if self.moved or self.withdrawn else astuple(provenance)[:-2])
+        is_shown = self.exists and not self.withdrawn
+        row = [self.version, self.time, self.correlation, is_shown, self.erased, self.values, packed]
         traces = self.current_traces()
         return codec.pack([*row, traces] if traces else row)

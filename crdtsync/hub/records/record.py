@@ -80,6 +80,7 @@ class Record(Struct):
     merged_changed: bool = False
     updates: dict[str, Any] = {}  # for its map
     delete: bool = False  # its map
+    ledgers: dict[str, list[dict[str, Any]]] = {}  # by field, `Ledger.entries` that it brings from another key
     rows: dict[str, Any] = {}  # other rows that change with it, such as conflicts; None deletes a row
 
     @property

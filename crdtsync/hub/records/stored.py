@@ -100,6 +100,7 @@ def _expanded(row: _MergedRow) -> Merged:
     provenance = _decode_provenance(row.provenance)
     for name in Provenance.__struct_fields__:
         setattr(merged, name, getattr(provenance, name))
+    merged.exists |= merged.withdrawn
     return merged
 
 

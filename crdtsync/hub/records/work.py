@@ -26,6 +26,8 @@ class Layout(Struct, frozen=True):
     settles: bool = False  # it may write settled rows, which hold the links too
     alone: bool = False  # no other node has a hub, so a settled record has no link rows
     writers: frozenset[str] = frozenset()  # the names of the links that two-way flows write to
+    renames: bool = False  # it writes all rows that a rename changes
+    withdraws: bool = False  # all hubs know what a withdrawn record is
 
 
 class Post(Struct):
@@ -130,13 +132,31 @@ class Work:
         store: State,
         layouts: Mapping[str, Layout] | None = None,
         is_untouched: Callable[[str], bool] = lambda entity: False,
+        finish: Callable[[Work], None] | None = None,
     ) -> None:
+        """`finish` merges and commits."""
         self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
+        self._finish = finish
+        self.flushes = 0
+        self._begin()
+
+    def _begin(self) -> None:
+        self.atomic = False  # commit it in one batch
         self.entities: dict[str, EntityWork] = {}
         self.before_deletion: dict[str, bytes] = {}  # by the key of their row: links that this page has seen deleted
         self.early: dict[str, Any] = {}  # rows to write before the records, because a repeat of them is harmless
         self.late: dict[str, Any] = {}  # rows to write with or after the last record, such as a position
         self.posts: dict[str, list[Post]] = {}  # by the key of their document's row in `late`
+        self.moved_links: list[tuple[str, str, str]] = []  # (prefix, old key, new key)
+        self._read: dict[str, Any] = {}  # see `cached`
+
+    def flush(self, *, atomic: bool = False) -> None:
+        """Merge and commit all so far, and go on with an empty unit.  Records and links from before are out of date."""
+        assert self._finish is not None
+        self.atomic = atomic
+        self._finish(self)
+        self.flushes += 1
+        self._begin()
 
     def entity(self, name: str) -> EntityWork:
         found = self.entities.get(name)
@@ -175,6 +195,15 @@ class Work:
         if key in self.early:
             return self.early[key]
         return self.state.rows.get(key)
+
+    def cached(self, key: str, decode: Callable[[bytes], Any] = codec.unpack) -> Any:
+        """Like `get`, for a row that is asked for often."""
+        if key in self.late or key in self.early:
+            return self.get(key)
+        if key not in self._read:
+            (packed,) = self.state.rows.packed("", [key])
+            self._read[key] = None if packed is None else decode(packed)
+        return self._read[key]
 
 
 def merged_links(links: Mapping[str, LinkInfo]) -> dict[str, LinkInfo]:

@@ -68,6 +68,7 @@ class Pass:
         report: Report,
     ) -> None:
         self._config, self._side, self._flow, self._connector = pipeline.config, side, side.flow, connector
+        self._store = pipeline.state
         self._timing, self._attempts, self._after_gap = timing, memory.attempts, gap is not None
         self._comparison = Comparison(pipeline.state, side, connector, self._rest, memory.known)
         self._delivered_at_start = self._delivered_at_step = timing.delivered_until()
@@ -130,7 +131,10 @@ class Pass:
         self._deliver(undelivered, suspects.delivered_until)
 
     def _compare_again(self, mismatches: list[Mismatch]) -> list[Mismatch]:
-        return self._comparison.compare([(each.key, each.event) for each in mismatches if each.event is not None])
+        """A record that was renamed meanwhile is left to the next pass."""
+        rows = [(self._side.key(each.event), each.event) for each in mismatches if each.event is not None]
+        keys = {each.key for each in mismatches}
+        return self._comparison.compare([row for row in self._side.located(self._store, rows) if row[0] in keys])
 
     def _is_foreign(self, mismatch: Mismatch) -> bool:
         """Whether the system's record is none of the flow's business."""

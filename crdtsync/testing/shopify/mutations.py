@@ -100,8 +100,10 @@ class Mutations:
                 changes[variant] = _variant_values(given)
             except ValueError as error:
                 return _refused(str(error), "variants", index, "price")
-        for variant, values in changes.items():
+        for (variant, values), given in zip(changes.items(), variants, strict=False):
             vars(variant).update(values)
+            if sku := (given.get("inventoryItem") or {}).get("sku"):
+                self.shop.rename(variant, sku)
         self.shop.changed(self.shop.products[number(productId)], changes)
         return {"productVariants": [variant_node(variant) for variant in changes], "userErrors": []}
 

@@ -132,13 +132,15 @@ input ProductSetInput {
 input OptionSetInput { name: String, values: [OptionValueSetInput!] }
 input OptionValueSetInput { name: String }
 input VariantOptionValueInput { optionName: String, name: String }
-input InventoryItemInput { tracked: Boolean }
+input InventoryItemInput { sku: String, tracked: Boolean }
 input ProductSetInventoryInput { locationId: ID!, name: String!, quantity: Int! }
 input ProductVariantSetInput {
   sku: String, price: Money, compareAtPrice: Money, barcode: String, optionValues: [VariantOptionValueInput!]!
   inventoryItem: InventoryItemInput, inventoryQuantities: [ProductSetInventoryInput!]
 }
-input ProductVariantsBulkInput { id: ID, price: Money, compareAtPrice: Money, barcode: String }
+input ProductVariantsBulkInput {
+  id: ID, price: Money, compareAtPrice: Money, barcode: String, inventoryItem: InventoryItemInput
+}
 input InventoryQuantityInput { inventoryItemId: ID!, locationId: ID!, quantity: Int!, changeFromQuantity: Int }
 input InventorySetQuantitiesInput { name: String!, reason: String!, quantities: [InventoryQuantityInput!]! }
 

@@ -22,6 +22,7 @@
 | `epoch`       | tells when a target may have lost rows                    |
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |
+| `renames`     | changes keys in place                                     |
 | `services`    | how managed services change a setting                     |
 | `checks`      | `crdtsync hub check`                                      |
 """
@@ -41,6 +42,7 @@ from crdtsync.hub.connectors.postgres.epoch import Epochs
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.renames import Renamer
 from crdtsync.hub.connectors.postgres.replication import Replication
 from crdtsync.hub.connectors.postgres.rows import passes_as_it_is
 from crdtsync.hub.connectors.postgres.settings import Options, Settings
@@ -67,6 +69,10 @@ class Postgres(Connector):
         self._epochs = Epochs(self.db)
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
         self._offset: int | None = None  # it holds for as long as the connection does
+
+    @classmethod
+    def renames(cls, flow: Flow) -> bool:
+        return bool(flow.options.mode != "history")
 
     def validate(self) -> list[Problem]:
         return list(checks.validate(self.flows))
@@ -100,8 +106,9 @@ class Postgres(Connector):
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         with unavailable_on_error():
             slot = self.publication.slot if self.publication.flows else ""
+            kind = Renamer if writes and writes[0].previous is not None else Writer
             offset = self._offset_for(flow) or 0
-            return Writer(self.db, flow, self.flows, slot, offset, RowOwners(self, flow)).write(writes)
+            return kind(self.db, flow, self.flows, slot, offset, RowOwners(self, flow)).write(writes)
 
     def close(self) -> None:
         self.db.close()

@@ -71,10 +71,18 @@ class _Mark:
     def _parse_keys(self, layout: _Layout) -> set[Any]:
         parsers = dict(layout.columns)
         columns = [
-            [_comparable(values.parse(parser, text)) for text in texts]
-            for parser, texts in zip(map(parsers.get, self._names), zip(*self._texts, strict=False), strict=False)
+            [_comparable(values.parse(parsers.get(name), _padded(layout, name, text))) for text in texts]
+            for name, texts in zip(self._names, zip(*self._texts, strict=False), strict=False)
         ]
         return set(columns[0] if len(columns) == 1 else zip(*columns, strict=True))
+
+
+def _padded(layout: _Layout, name: str, text: str) -> str:
+    """As a column of the type char(n) stores it."""
+    column = layout.source.table.columns.get(name)
+    if column is None or not column.type.startswith("character(") or not column.type.endswith(")"):
+        return text
+    return text.rstrip(" ").ljust(int(column.type[len("character(") : -1]))
 
 
 def _comparable(value: Any) -> Any:

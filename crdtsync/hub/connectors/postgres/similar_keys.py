@@ -37,6 +37,12 @@ class SimilarKeys:
                 self._owners.release(stored)
         return results
 
+    def vacated(self, write: Write) -> None:
+        """The write's row has left the key `previous`."""
+        old = self._stored_forms([str((write.previous or {})[name]) for name in self._keys])
+        if old != self._stored_forms(self._given(write)):
+            self._owners.release(old)
+
     def _are_all_unchanged(self, writes: Sequence[Write]) -> bool:
         """The common cases, quickly."""
         if self._owners.has_claims or any(FIXED_LENGTH.fullmatch(column.type) for column in self._columns):

@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings
 from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import WRITABLE
+from crdtsync.hub.connectors.shopify.renames import rename
 from crdtsync.hub.connectors.shopify.webhooks import Webhooks
 from crdtsync.hub.connectors.shopify.writer import Writer
 from crdtsync.hub.spec import Flow, System
@@ -48,6 +49,10 @@ class Shopify(Connector):
         if resource == "orders" and flow.get("movements"):
             return {"resource": resource, "key": "sku", "movements": dict(MOVEMENTS), "backfill": False}
         return {}
+
+    @classmethod
+    def renames(cls, flow: Flow) -> bool:
+        return True
 
     def can(self, method: str) -> bool:
         if method == "receive":
@@ -101,6 +106,8 @@ class Shopify(Connector):
         return self._adapted([event for event in events if not (event.deleted and flow.movements)])
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        if writes and writes[0].previous is not None:
+            return rename(self.writer, writes)
         return self.writer.write(writes, creates=flow.creates, tracked=checks.writes_stock(flow))
 
     def close(self) -> None:

@@ -30,6 +30,7 @@ from crdtsync.hub.connectors.shopify.records import (
 
 CALLS_PER_REQUEST = 25
 INPUTS_MAX = 250
+RENAMED_MAX = 10_000
 STOCK_MAX = 1_000_000_000
 STATUSES = ("active", "archived", "draft", "unlisted")
 # name -> (types of the arguments, fields of the response)
@@ -147,6 +148,7 @@ class Writer:
         self.reader, self.api = reader, reader.api
         self.location = str(self.api.settings.location)
         self.salt = ""  # of idempotency keys.  A new instance repeats an unanswered request under the same key
+        self._renamed: dict[str, str] = {}  # by new SKU, the variants that the search may not find under it yet
 
     def write(self, writes: Sequence[Write], *, creates: bool, tracked: bool) -> list[Result]:
         """`tracked`: whether Shopify is to track the stock of new products."""
@@ -164,13 +166,28 @@ class Writer:
         self._read_back(updated)
         return [item.result for item in items]
 
+    def remember(self, sku: str, variant: str) -> None:
+        if len(self._renamed) >= RENAMED_MAX:
+            del self._renamed[next(iter(self._renamed))]
+        self._renamed[sku] = variant
+
+    def by_sku(self, skus: Sequence[str]) -> dict[str, list[Event]]:
+        """The variants that have these SKUs, even if the hub has only just renamed them."""
+        found = self.reader.by_sku(skus)
+        recent = [sku for sku, events in found.items() if not events and sku in self._renamed]
+        for sku, event in zip(recent, self.reader.variants([self._renamed[sku] for sku in recent]), strict=True):
+            found[sku] = [event] if event and event.data["sku"] == sku else []
+        return found
+
     def _locate(self, items: list[Item]) -> None:
         known = [item for item in items if item.write.ref]
         for item, event in zip(known, self.reader.variants([item.write.ref for item in known]), strict=True):
             if event and event.data["sku"] == item.sku:
                 item.found(event)
-        unknown = [item for item in items if not item.id]
-        matches = self.reader.by_sku([item.sku for item in unknown])
+            elif event and event.data["sku"]:  # the hub has yet to read of that, and must not take it for a deletion
+                item.result = Result("stale", "The variant has got another SKU in Shopify.", event)
+        unknown = [item for item in items if not item.id and item.result.status == "ok"]
+        matches = self.by_sku([item.sku for item in unknown])
         for item in unknown:
             if len(found := matches[item.sku]) > 1:
                 item.fail("rejected", f"{len(found)} variants in Shopify have the SKU {item.sku!r}. Make it unique.")
@@ -229,7 +246,7 @@ class Writer:
                     },
                 )
             )
-        for (item,), payload in self._mutate("productSet", calls):
+        for (item,), payload in self.mutate("productSet", calls):
             item.result.event = variant_from_node(payload["product"]["variants"]["nodes"][0])
 
     def _new_product(self, sku: str, values: Node, tracked: bool) -> Node:
@@ -251,7 +268,7 @@ class Writer:
         calls: list[Call] = [
             ([item], {"product": {"id": item.product, **_product_input(item.changes)}}) for item in edited
         ]
-        for (item,), payload in self._mutate("productUpdate", calls):
+        for (item,), payload in self.mutate("productUpdate", calls):
             item.stored |= {
                 key: payload["product"][name] for key, name in PRODUCT_FIELDS.items() if key in item.changes
             }
@@ -262,7 +279,7 @@ class Writer:
             ("tagsRemove", [(item, old - new) for item, old, new in tagged]),
             ("tagsAdd", [(item, new - old) for item, old, new in tagged]),
         ):
-            self._mutate(
+            self.mutate(
                 name, [([item], {"id": item.product, "tags": sorted(tags)}) for item, tags in differences if tags]
             )
 
@@ -272,10 +289,10 @@ class Writer:
             return group, {"productId": group[0].product, "variants": variants}
 
         groups = [part for group in _by_product(items).values() for part in chunks(group, INPUTS_MAX)]
-        done = self._mutate("productVariantsBulkUpdate", list(map(call, groups)), blame=False)
+        done = self.mutate("productVariantsBulkUpdate", list(map(call, groups)), blame=False)
         # One bad variant fails the call for its siblings too.
         succeeded = {item for group, _ in done for item in group}
-        done += self._mutate("productVariantsBulkUpdate", [call([item]) for item in items if item not in succeeded])
+        done += self.mutate("productVariantsBulkUpdate", [call([item]) for item in items if item not in succeeded])
         for group, payload in done:
             stored = {variant["id"]: variant for variant in payload["productVariants"]}
             for item in group:
@@ -296,8 +313,8 @@ class Writer:
             elif node:
                 parts = chunks(group, INPUTS_MAX)
                 variants += [(part, {"productId": id, "variantsIds": [item.id for item in part]}) for part in parts]
-        self._mutate("productDelete", products)
-        self._mutate("productVariantsBulkDelete", variants)
+        self.mutate("productDelete", products)
+        self.mutate("productVariantsBulkDelete", variants)
         for item in items:
             if item.result.status == "ok":
                 item.result.event = self.reader.gone("products", item.id)
@@ -339,7 +356,7 @@ class Writer:
             self.location = locations[0]["id"]
         return gid("Location", self.location)
 
-    def _mutate(self, name: str, calls: list[Call], *, blame: bool = True) -> list[tuple[Sequence[Item], Node]]:
+    def mutate(self, name: str, calls: list[Call], *, blame: bool = True) -> list[tuple[Sequence[Item], Node]]:
         """The calls that succeeded, with their responses.  With `blame`, the items of the others are rejected."""
         done: list[tuple[Sequence[Item], Node]] = []
         for part in chunks(calls, CALLS_PER_REQUEST):
@@ -350,7 +367,7 @@ class Writer:
                 data = self.api.query(mutation(name, len(part), self.reader.queries.variant), **variables)
             except InvalidInput as error:
                 if len(part) > 1:
-                    done += chain(*(self._mutate(name, [call], blame=blame) for call in part))
+                    done += chain(*(self.mutate(name, [call], blame=blame) for call in part))
                     continue
                 data = {"m0": {"userErrors": [{"message": str(error)}]}}
             for index, (items, _) in enumerate(part):

@@ -10,6 +10,7 @@
 | `follower.py`     | the stream                                                          |
 | `scanning.py`     | scans, and checksums of ranges                                      |
 | `writer.py`       | upserts                                                             |
+| `renames.py`      | changes keys in place                                               |
 | `write_stamps.py` | the epoch of a file that is only written                            |
 """
 
@@ -27,6 +28,7 @@ from crdtsync.hub.connectors.sqlite import checks
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.follower import Follower
+from crdtsync.hub.connectors.sqlite.renames import Renamer
 from crdtsync.hub.connectors.sqlite.scanning import Scanner
 from crdtsync.hub.connectors.sqlite.settings import Settings
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
@@ -47,6 +49,10 @@ class SQLite(Connector):
     @property
     def _stamps(self) -> WriteStamps:
         return WriteStamps(self.stored_notes, self.system.name)
+
+    @classmethod
+    def renames(cls, flow: Flow) -> bool:
+        return True
 
     def validate(self) -> list[Problem]:
         return [problem for flow in self.flows for problem in sql.flow_problems(flow)]
@@ -84,7 +90,8 @@ class SQLite(Connector):
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         try:
             with self._versioned(flow, self._database.writing) as changes:
-                writer = Writer(changes, flow, RowOwners(self, flow))
+                kind = Renamer if writes and writes[0].previous is not None else Writer
+                writer = kind(changes, flow, RowOwners(self, flow))
                 results = writer.write(writes)
                 stamp = None if self._is_read(flow) else self._stamps.stamp(changes.db)
                 writer.commit()

@@ -61,6 +61,10 @@ class WooCommerce(Connector):
     def can(self, method: str) -> bool:
         return super().can(method) and bool(self.settings.webhook_secret if method == "receive" else self.settings.key)
 
+    @classmethod
+    def renames(cls, flow: Flow) -> bool:
+        return True
+
     def validate(self) -> list[Problem]:
         problems = []
         for flow in self.flows:
@@ -144,7 +148,8 @@ class WooCommerce(Connector):
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         two_way = any(other.inbound and (other.entity, other.link) == (flow.entity, flow.link) for other in self.flows)
-        return Writer(self.api, flow, two_way=two_way).write(writes)
+        writer = Writer(self.api, flow, two_way=two_way)
+        return writer.rename(writes) if writes and writes[0].previous is not None else writer.write(writes)
 
     def close(self) -> None:
         self.api.http.close()

@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.woocommerce import reader
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone
 from crdtsync.hub.connectors.woocommerce.events import NUMBERS_AS_TEXT, Item, deletion, translate
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.spelling import plain_form
 
 TEXT = (*NUMBERS_AS_TEXT, "name", "description", "short_description")
 SKUS_PER_LOOKUP = 40  # keeps the URL short
@@ -40,9 +41,7 @@ class Writer:
                 self.results[write.key] = self._delete(write)
             else:
                 groups[write.ref[0] if write.ref else 0].append(write)
-        for parent_id, group in groups.items():
-            for start in range(0, len(group), PAGE):
-                self._batch(parent_id, group[start : start + PAGE])
+        self._send(groups)
         # A one-way flow does not hear of deletions in the shop, so its references can be out of date.
         if lost := [w for w in writes if w.ref and not self.two_way and self.results[w.key].status == "stale"]:
             again = Writer(self.api, self.flow, two_way=False).write(
@@ -50,6 +49,25 @@ class Writer:
             )
             self.results |= {write.key: result for write, result in zip(lost, again, strict=True)}
         return [self.results[write.key] for write in writes]
+
+    def rename(self, writes: Sequence[Write]) -> list[Result]:
+        """The shop itself refuses a SKU that another product has."""
+        refs = self._look_up([_old_sku(write) for write in writes if write.ref is None])
+        placed = [replace(w, ref=w.ref or refs.get(_old_sku(w).casefold()), changed=w.key_data) for w in writes]
+        found, groups = [write for write in placed if write.ref], defaultdict(list)
+        for write, event in zip(found, reader.fetch(self.api, "products", [w.ref for w in found]), strict=True):
+            if event.data.get("sku") == _old_sku(write):
+                groups[write.ref[0]].append(write)
+            elif plain_form(event.data.get("sku") or "") == plain_form(write.key_data["sku"]):
+                self.results[write.key] = Result(event=event)
+        self._send(groups)
+        return [self.results.get(write.key) or Result() for write in writes]
+
+    def _send(self, groups: dict[int, list[Write]]) -> None:
+        """`groups` are by the id of the parent, or under 0."""
+        for parent_id, group in groups.items():
+            for start in range(0, len(group), PAGE):
+                self._batch(parent_id, group[start : start + PAGE])
 
     def _look_up(self, skus: list[str]) -> dict[str, list[int]]:
         """References by SKU, which the shop compares without regard to case."""
@@ -123,6 +141,10 @@ class Writer:
             if not write.ref or self.flow.options.manage_stock:
                 fields.setdefault("manage_stock", True)
         return fields
+
+
+def _old_sku(write: Write) -> str:
+    return str((write.previous or {})["sku"])
 
 
 def _result(write: Write, item: Item, parent: Item | None) -> Result:

@@ -1,0 +1,68 @@
+"""Notes in its link that a row has stopped matching the flow's `where`, or that the transform now drops it.
+
+The merge then withdraws the record from the systems that are only written to.  In a stream of messages a condition
+usually selects kinds of event, so there only the update of a database's row counts.
+"""
+
+from __future__ import annotations
+
+from crdtsync.hub import expressions
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.pages import Arrival, Reading
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+
+
+class Filter:
+    """Of one flow."""
+
+    def __init__(self, route: Route, *, lists_records: bool) -> None:
+        where = route.flow.where
+        self._route, self._flow, self._lists_records = route, route.flow, lists_records
+        self._columns = set() if not where or expressions.FUNCTION.fullmatch(where) else expressions.roots(where)
+
+    def is_stranger(self, work: Work, reading: Reading) -> bool:
+        """A quick test for a row that does not match, and of which the hub has no trace."""
+        if reading.key is None or reading.old_key or reading.arrival.event.aliases:
+            return False
+        records = work.entity(self._flow.entity)
+        return records.row(reading.key) is None and not (
+            records.link_rows(reading.key) or reading.key in records.expanded
+        )
+
+    def leave(self, work: Work, record: Record, reading: Reading) -> bool:
+        """Returns whether it is news that the record's row is outside."""
+        arrival, link = reading.arrival, work.link(record, self._route.link_prefix)
+        if not (self._shows_state(work, reading) and link.known.get(EXISTS)) or arrival.version < link.version:
+            return False
+        is_news = link.outside is None
+        if is_news or arrival.version > link.outside:
+            link.outside = arrival.version
+            record.dirty[self._route.link_prefix] = self._route.rules
+        if is_news:
+            self._merge(record, arrival)
+        return is_news
+
+    def enter(self, work: Work, record: Record, arrival: Arrival) -> bool:
+        """The row matches, or was deleted.  Returns whether it was outside."""
+        link = work.link(record, self._route.link_prefix)
+        if link.outside is None or arrival.version < link.outside:
+            return False
+        link.outside = None
+        record.dirty[self._route.link_prefix] = self._route.rules
+        self._merge(record, arrival)
+        return True
+
+    def _shows_state(self, work: Work, reading: Reading) -> bool:
+        """A column that the event did not send has not changed, though the condition takes it for null."""
+        event = reading.arrival.event
+        if not (self._flow.deletes and work.entity(self._flow.entity).layout.withdraws):
+            return False
+        is_complete = not reading.filtered or event.current or self._columns <= event.data.keys()
+        return is_complete and (self._lists_records or event.type == "update")
+
+    def _merge(self, record: Record, arrival: Arrival) -> None:
+        if not self._flow.dry_run:
+            record.touch(())
+            record.caused_by(arrival, self._flow.system)

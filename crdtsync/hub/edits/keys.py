@@ -1,0 +1,344 @@
+"""Finds the records that an event is about, and renames one whose key the event has changed.
+
+An event has the system's key.  That can be another spelling of the record's key, or a key that the record has left in
+the hub; see `records/spellings.py` and `records/places.py`.
+
+A rename touches several records, so it is an atomic unit of work of its own: the page is committed up to the event, and
+goes on afterwards.  Where the hub cannot rename, the old key is deleted and the new one created.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.edits import aliases
+from crdtsync.hub.edits.overlaps import Overlaps, has_survived, is_news, likeliest, note_survivor
+from crdtsync.hub.links.edit import EXISTS, Snapshot
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.merge.renaming import Renamer
+from crdtsync.hub.pages import Arrival, Invalid, Reading
+from crdtsync.hub.records.merged import is_parking_key, parking_key
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.spellings import Spellings
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spelling import plain_form
+
+
+class Located(Struct, gc=False):
+    keys: list[str]  # of the records that get the event's snapshot
+    replaced: list[str] = []  # of records whose rows have left, where that is no rename
+    rest: tuple[str, Snapshot] | None = None  # another row, which is alone under the old key now
+    refusal: Invalid | None = None  # why the record has not got its new key
+    is_placed: bool = False  # the event is about places, so a deletion needs `KeyReader.finish`
+    is_renamed: bool = False
+
+
+class KeyReader:
+    """Of one flow."""
+
+    def __init__(self, route: Route, routes: Sequence[Route], overlaps: Overlaps) -> None:
+        self._route, self._entity, self._overlaps = route, route.flow.entity, overlaps
+        self._renamer = Renamer(route, routes)
+
+    def is_ordinary(self, work: Work, reading: Reading) -> bool:
+        """Whether the event's key is simply its record's."""
+        event = reading.arrival.event
+        if reading.old_key or event.aliases or event.deleted or Places(work, self._route).any:
+            return False
+        return not Spellings(work, self._route).matter
+
+    def locate(self, work: Work, reading: Reading) -> Located:
+        """It may commit the unit of work.  Raises Invalid."""
+        event = reading.arrival.event
+        if reading.key is None:
+            return self._placed(work, aliases.keys_under(work, self._route, event) if event.aliases else [])
+        if self.is_ordinary(work, reading):
+            return Located([reading.key])
+        old_key = reading.old_key and Spellings(work, self._route).key_of(reading.old_key)
+        known = aliases.keys_under(work, self._route, event) if event.aliases else []
+        if known and not old_key:
+            old_key = Places(work, self._route).system_key(known[-1])
+        key = self._unspelled(work, reading, reading.key, old_key)
+        is_former = bool(known) and aliases.has_had(work, self._route, event, key)
+        self._finish_own_move(work, reading, key, old_key)
+        if event.deleted or event.erase:
+            located = self._placed(work, known) if known else self._at(work, reading, key)
+        elif record_key := self._changed_row(work, reading, key, old_key, known):
+            located = self._change_key(work, reading, record_key, key, is_former)
+        else:
+            located = self._unchanged(work, known, key) if known else self._at(work, reading, key)
+        if old_key and old_key != key and not located.is_renamed:
+            self._complete(work, reading.arrival, old_key, key)
+        if event.aliases and located.keys and (known or not reading.filtered):
+            location = Places(work, self._route).system_key(located.keys[0])
+            aliases.note_aliases(work, self._route, location or key, event)
+        return located
+
+    def finish(self, work: Work, reading: Reading, located: Located) -> None:
+        """Call it once the records have the snapshot of a deletion.  It commits the unit of work."""
+        places, locations = Places(work, self._route), []
+        for key in located.keys:
+            record, location = work.record(self._entity, key), places.system_key(key)
+            if location is not None and not self._link(work, key).known.get(EXISTS):
+                places.release(key)
+                self._note_departure(work, location, reading.arrival)
+                if places.get(location).records or self._link(work, location).exists:
+                    note_survivor(self._route, work.record(self._entity, location), reading.arrival)
+                if is_parking_key(key) and self._route.flow.deletes and not reading.arrival.event.own:
+                    self._discard_if_ours(work, record.key)
+                locations.append(location)
+        work.flush(atomic=True)
+        for location in locations:
+            self._return_parked(work, location, reading.arrival)
+
+    def _discard_if_ours(self, work: Work, key: str) -> None:
+        parked = work.record(self._entity, key)
+        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
+            self._renamer.discard(work, parked)
+
+    # -- rows that keep their keys
+
+    def _unspelled(self, work: Work, reading: Reading, spelled: str, old_key: str | None) -> str:
+        """The key as the hub has written it.  The echo of a creation or a move may be the first to show a spelling."""
+        spellings, event = Spellings(work, self._route), reading.arrival.event
+        if not self._route.two_way or (key := spellings.key_of(spelled)) != spelled:
+            return key if self._route.two_way else spelled
+        move = Places(work, self._route).get(old_key).move if old_key else None
+        if move is not None and plain_form(move.to) == plain_form(spelled):
+            key = move.to
+        elif (event.own or event.current or not self._route.exact) and not self._is_known(work, spelled):
+            key = spellings.guess([spelled]).get(spelled, spelled)
+        spellings.learn(key, spelled)
+        return key
+
+    def _is_known(self, work: Work, key: str) -> bool:
+        return work.record(self._entity, key).merged.exists or self._link(work, key).exists
+
+    def _placed(self, work: Work, keys: list[str]) -> Located:
+        places = Places(work, self._route)
+        return Located(keys, is_placed=any(places.is_moving(key) for key in keys))
+
+    def _unchanged(self, work: Work, known: list[str], key: str) -> Located:
+        """A row that is known under several keys was being deleted under the others when the hub stopped."""
+        places = Places(work, self._route)
+        here = [each for each in known if places.system_key(each) == key]
+        return Located(here[-1:], [each for each in known if each not in here and not places.is_moving(each)])
+
+    def _at(self, work: Work, reading: Reading, key: str) -> Located:
+        """The record whose row has this key."""
+        places, arrival = Places(work, self._route), reading.arrival
+        if arrival.event.deleted and has_survived(work, self._route, work.record(self._entity, key), arrival):
+            self._complete(work, arrival, key)
+            return Located([])
+        records = places.records_at(key)
+        if not records:
+            return self._at_unowned(work, reading, key)
+        chosen = self._likeliest(work, reading, records if arrival.event.deleted else records[::-1])
+        if chosen != key and arrival.event.deleted and not (self._route.exact or self._route.moves_rows):
+            return self._let_go(work, chosen, arrival)
+        was_refused = chosen != key and reading.old_key == chosen and places.get(key).claimed
+        if was_refused and (arrival.origin.attempts or arrival.version >= self._link(work, chosen).version):
+            return self._rename(work, reading, chosen, key)
+        return self._placed(work, [chosen])
+
+    def _likeliest(self, work: Work, reading: Reading, keys: list[str]) -> str:
+        if len(keys) == 1:
+            return keys[0]
+        return keys[likeliest(self._route, reading, [(key, self._link(work, key).known) for key in keys])]
+
+    def _at_unowned(self, work: Work, reading: Reading, key: str) -> Located:
+        """The row belongs to no record, and the record with its key has another row, or waits for this one to go."""
+        places, event = Places(work, self._route), reading.arrival.event
+        place = places.get(key)
+        if place.doomed and event.deleted:
+            work.flush()
+            places.finish_move(key, "")
+            self._note_departure(work, key, reading.arrival)
+            work.flush(atomic=True)
+        if place.doomed or event.deleted or event.erase or reading.filtered or (place.awaits and event.current):
+            return Located([])
+        if event.own or places.has_changed_since(reading.arrival.version):
+            return Located([])
+        if not self._route.moves_rows:  # a system that cannot report renames has followed this one
+            work.flush()
+            places.relocate(key, key)
+            work.flush(atomic=True)
+            return Located([key])
+        raise Invalid(
+            f"{self._route.flow.system} has a row of its own under the key {key!r}, which is the new key of its row "
+            f"{place.location or place.awaits!r}. Delete the new row or give it another key, and drop this letter."
+        )
+
+    def _let_go(self, work: Work, key: str, arrival: Arrival) -> Located:
+        """A system that cannot report renames deletes the old key when it follows one.  That deletes no record."""
+        work.flush()
+        record, link = work.record(self._entity, key), self._link(work, key)
+        Places(work, self._route).release(key)
+        record.links[self._route.link_prefix] = Link(arrival.version, edits=link.edits)
+        record.dirty[self._route.link_prefix] = self._route.rules
+        work.flush(atomic=True)
+        return Located([])
+
+    # -- rows that change their keys
+
+    def _finish_own_move(self, work: Work, reading: Reading, key: str, old_key: str | None) -> None:
+        """If the event shows that the hub has moved a row to this key."""
+        places, arrival = Places(work, self._route), reading.arrival
+        origin = places.get(key).awaits
+        move = places.get(origin).move if origin else None
+        if move is not None and (old_key == origin or (move.version is not None and arrival.version >= move.version)):
+            work.flush()
+            places.finish_move(origin, key)
+            self._note_departure(work, origin, arrival)
+            work.flush(atomic=True)
+
+    def _changed_row(self, work: Work, reading: Reading, key: str, old_key: str | None, known: list[str]) -> str | None:
+        """The record whose row has had another key until this event, if there is one."""
+        places = Places(work, self._route)
+        if known:
+            is_unchanged = any(places.system_key(each) == key for each in known)
+            return None if is_unchanged else known[-1]
+        if not old_key or old_key == key:
+            return None
+        if places.get(old_key).doomed:
+            work.flush()
+            places.finish_move(old_key, "")
+            work.flush(atomic=True)
+        records = [each for each in places.records_at(old_key) if self._link(work, each).may_exist]
+        return self._likeliest(work, reading, records) if records else None
+
+    def _change_key(self, work: Work, reading: Reading, record_key: str, key: str, is_former: bool) -> Located:
+        route, arrival = self._route, reading.arrival
+        link = self._link(work, record_key)
+        if not is_news(route, link, arrival) or (is_former and arrival.version == link.version):
+            is_same_row = bool(arrival.event.aliases) and not route.exact
+            return self._placed(work, [record_key]) if is_same_row else self._at(work, reading, key)
+        rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
+        is_placed = Places(work, route).is_moving(record_key)
+        can_rename = work.entity(self._entity).layout.renames and not route.flow.dry_run
+        if is_placed and (record_key == key or arrival.event.own or not can_rename):
+            return self._relocate(work, arrival, record_key, key)
+        if not can_rename or (rest is not None and not rest.is_newcomer) or self._is_overtaken(work, key, arrival):
+            return self._replace(work, reading, record_key, key)
+        if arrival.event.own and route.moves_rows:  # the hub's move has met another row than it was meant for
+            return self._relocate(work, arrival, record_key, key)
+        located = self._rename(work, reading, record_key, key)
+        if rest is not None and located.keys == [key]:
+            self._overlaps.forget(work.record(self._entity, record_key))
+            located.rest = (record_key, rest.snapshot)
+        return located
+
+    def _is_overtaken(self, work: Work, key: str, arrival: Arrival) -> bool:
+        """Whether a scan has found the row under its new key before the log reported the change."""
+        link = self._link(work, key)
+        if self._route.rules.history or Places(work, self._route).system_key(key) != key:
+            return False
+        return bool(arrival.version < link.version or (link.exists and not is_news(self._route, link, arrival)))
+
+    def _replace(self, work: Work, reading: Reading, record_key: str, key: str) -> Located:
+        """Delete the record under the old key, and create one under the new."""
+        if Places(work, self._route).is_moving(record_key):
+            work.flush()
+            Places(work, self._route).release(record_key)
+            work.flush(atomic=True)
+        located = self._at(work, reading, key)
+        return replace(located, replaced=[record_key], is_placed=False)
+
+    def _relocate(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
+        """The row has a new key, and the record keeps the one that it has."""
+        work.flush()
+        location = self._note_new_location(work, arrival, record_key, key)
+        work.flush(atomic=True)
+        self._return_parked(work, location, arrival)
+        return Located([record_key])
+
+    def _rename(self, work: Work, reading: Reading, record_key: str, key: str) -> Located:
+        arrival, places = reading.arrival, Places(work, self._route)
+        self._merge_first(work, arrival, record_key, key)
+        record, holder = work.record(self._entity, record_key), work.record(self._entity, key)
+        if holder.merged.erased or not (record.merged.exists or is_parking_key(record_key)):
+            return self._replace(work, reading, record_key, key)
+        if holder.merged.exists and self._link(work, key).exists and places.system_key(key) == key:
+            self._renamer.move(work, holder, parking_key(key, holder.merged.version), arrival)
+        location = self._note_new_location(work, arrival, record_key, key)
+        if holder.merged.exists:
+            places.put(key, replace(places.get(key), claimed=True))
+            located = Located([record_key], refusal=self._collision(record_key, key))
+        else:
+            self._renamer.move(work, record, key, arrival)
+            located = Located([key], is_renamed=True)
+        work.flush(atomic=True)
+        if is_parking_key(record_key):
+            work.record(self._entity, key).touch(None)  # with what other systems have edited meanwhile
+        self._return_parked(work, location, arrival)
+        return located
+
+    def _merge_first(self, work: Work, arrival: Arrival, record_key: str, key: str) -> None:
+        """Commit the page so far, services' edits of both keys, and the deletion of a row that was overwritten."""
+        holder, link = work.record(self._entity, key), self._link(work, key)
+        if arrival.event.replaces and link.exists and Places(work, self._route).system_key(key) == key:
+            holder.touch(link.observe(self._route.rules, {EXISTS: False}, arrival.version, arrival.time) or ())
+            holder.caused_by(arrival, self._route.flow.system)
+            holder.dirty[self._route.link_prefix] = self._route.rules
+        holder.touch(())
+        work.record(self._entity, record_key).touch(())
+        work.flush()
+
+    def _collision(self, record_key: str, key: str) -> Invalid:
+        system = self._route.flow.system
+        advice = "The hub gives the row its old key back" if self._route.moves_rows else "The record keeps its old key"
+        then = "change the key again" if self._route.moves_rows else "replay this letter"
+        return Invalid(
+            f"{system} has changed the key {record_key!r} to {key!r}, which belongs to a record of another system. "
+            f"{advice}. Delete or rename the other record, and then {then}."
+        )
+
+    def _note_new_location(self, work: Work, arrival: Arrival, record_key: str, key: str) -> str:
+        """Returns the key that the row has left."""
+        places = Places(work, self._route)
+        location = places.system_key(record_key) or record_key
+        places.relocate(record_key, key)
+        self._advance(work, record_key, arrival)
+        self._note_departure(work, location, arrival)
+        return location
+
+    def _note_departure(self, work: Work, location: str, arrival: Arrival) -> None:
+        """Earlier events under a key that a row has left must not reach another record when they are read again."""
+        places = Places(work, self._route)
+        if self._route.exact and arrival.origin.kind == "stream":
+            places.note_change(arrival.version)
+        for key in places.records_at(location):
+            self._advance(work, key, arrival)
+
+    def _advance(self, work: Work, key: str, arrival: Arrival) -> None:
+        link = self._link(work, key)
+        if not self._route.rules.history and link.version < arrival.version:
+            link.version = arrival.version
+            work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
+
+    def _complete(self, work: Work, arrival: Arrival, *keys: str) -> None:
+        """The event may be read again because the hub stopped just after it had moved a record."""
+        if not arrival.event.own:
+            self._return_parked(work, keys[0], arrival)
+            for record in work.records(self._entity, list(keys)):
+                if record.merged.exists:
+                    record.touch(None)
+
+    def _return_parked(self, work: Work, location: str, arrival: Arrival) -> None:
+        """A parked record gets its key back if the row that took the key has gone again."""
+        records = Places(work, self._route).records_at(location)
+        if not records or not all(map(is_parking_key, records)) or work.record(self._entity, location).merged.exists:
+            return
+        work.flush()
+        parked = work.record(self._entity, records[-1])
+        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
+            self._renamer.move(work, parked, location, arrival)
+            work.flush(atomic=True)
+            work.record(self._entity, location).touch(None)
+
+    def _link(self, work: Work, key: str) -> Link:
+        return work.link(work.record(self._entity, key), self._route.link_prefix)

@@ -1,0 +1,286 @@
+"""Random changes of keys in tables in memory, with the hub driven step by step.
+
+Other steps happen in the middle of the hub's writes, commits and writes are interrupted, and logs are read again from
+their stored positions.  In the end all tables agree, and no copy has lost or mixed up what it had of its own.
+"""
+
+import os
+import random
+from contextlib import ExitStack, closing
+from typing import ClassVar
+
+import pytest
+
+import crdtsync
+from crdtsync.hub import Connector, Event, Result, Unavailable, parse, state
+from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.outbound import delivery, moves
+from crdtsync.hub.outbound.backlog import Backlog
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from tests.hub.helpers import flow
+from tests.hub.schedules import Clock
+
+SEEDS = int(os.environ.get("RENAME_SEEDS", "60"))
+DIRECTIONS = {"erp": "in", "branch": "both", "till": "both", "warehouse": "out", "cache": "out"}
+HAZARDS = ("kills", "overlaps", "erp is written", "copies rename", "filters", "one by one")
+
+
+class Table:
+    """Rows in a list, so that two can have one key.  The hub does not know a row's `own`."""
+
+    def __init__(self, clock):
+        self.clock, self.rows, self.log, self.read = clock, [], [], 0
+
+    def find(self, **values):
+        return next((row for row in self.rows if values.items() <= row.items()), None)
+
+    def event(self, row, **marks):
+        data = {name: row.get(name) for name in ("id", "name", "price", "colour")}
+        return Event("", data, time=self.clock.tick(), version=len(self.log), type="update", **marks)
+
+    def _logged(self, row, **marks):
+        self.log.append(None)
+        self.log[-1] = self.event(row, **marks)
+
+    def insert(self, row, **marks):
+        is_taken = self.find(id=row["id"]) is not None
+        self.rows.append(row)
+        self._logged(row, previous={"id": None} if is_taken else None, **marks)
+
+    def update(self, row, values, **marks):
+        previous = {"id": row["id"]} if values.get("id", row["id"]) != row["id"] else None
+        row |= values
+        self._logged(row, previous=previous, **marks)
+
+    def delete(self, row, **marks):
+        self.rows.remove(row)
+        self._logged(row, deleted=True, **marks)
+
+    def has_read_until(self, moment):
+        """As the hub's source of the system."""
+        return self.read == len(self.log)
+
+    def contents(self, coloured=()):
+        """A record that is created under the key of a deleted one may get its row, with the old colour."""
+        return sorted(
+            (row["id"], row["name"], row["price"], row.get("colour") if row["name"] in coloured else None)
+            for row in self.rows
+        )
+
+
+class Tables(Connector):
+    marks_own_writes = True
+    world: ClassVar = None
+
+    @classmethod
+    def renames(cls, flow):
+        return flow.system != "cache"
+
+    def can(self, method):
+        return method in ("stream", "write")  # the test feeds the log to the hub itself
+
+    def write(self, flow, writes):
+        self.world.interrupt(flow.system)
+        results = [self._write(self.world.tables[flow.system], write) for write in writes]
+        self.world.interrupt(flow.system)
+        return results
+
+    def _write(self, table, write):
+        key = write.key_data["id"]
+        row = table.find(id=key)
+        if write.previous and (old := table.find(id=write.previous["id"])):
+            if row:
+                return Result("rejected", "The key is taken.")
+            table.update(old, {"id": key}, own=True)
+        elif write.deleted and row:
+            table.delete(row, own=True)
+        elif row and not write.previous:
+            table.update(row, write.changed, own=True)
+        elif not (write.previous or write.deleted):
+            table.insert({"id": key, **write.data}, own=True)
+        row = table.find(id=key)
+        return Result(event=row and table.event(row, own=True, current=True))
+
+
+class World:
+    def __init__(self, node, seed):
+        self.node, self.random, clock = node, random.Random(seed), Clock()
+        self.hazards = {hazard for hazard in HAZARDS if self.random.random() < 0.5}
+        self.tables = {name: Table(clock) for name in DIRECTIONS}
+        self.clock, self.made, self.colours, self.is_calm, self.depth = clock, 0, {}, True, 0
+        directions = DIRECTIONS | ({"erp": "both"} if "erp is written" in self.hazards else {})
+        text = "[entities.item]\n" + "".join(f'[systems.{name}]\ntype = "{__name__}:Tables"\n' for name in directions)
+        for name, direction in directions.items():
+            extra = "map = { name = 'name', price = 'price' }" if name == "erp" else ""
+            extra = "where = 'name'" if name == "warehouse" and "filters" in self.hazards else extra
+            text += flow(name, direction, f"{extra}\nbatch_size = {2 if 'one by one' in self.hazards else 100}")
+        self.config, self.backlogs = parse(text), ExitStack()
+        self.start()
+
+    def start(self):
+        self.backlogs.close()
+        pipeline = self.pipeline = Pipeline(self.node, self.config)
+        self.intakes = {each.system: Intake(pipeline, each.system) for each in self.config.flows if each.inbound}
+        self.deliveries = {
+            route.flow.system: (
+                delivery.Delivery(pipeline, route, self.tables[route.flow.system]),
+                self.backlogs.enter_context(closing(Backlog(pipeline, route))),
+            )
+            for route in pipeline.routes.values()
+            if route.flow.outbound
+        }
+
+    # -- the hub
+
+    def read(self, name):
+        """A position is stored only after a transaction."""
+        table = self.tables[name]
+        end = min(table.read + self.random.randint(1, 6), len(table.log))
+        is_between = end == len(table.log) or not table.log[end].transaction
+        is_between = is_between or table.log[end].transaction != table.log[end - 1].transaction
+        position = {state.POSITIONS + name: end} if is_between else {}
+        self.intakes[name].apply(table.log[table.read : end], Origin("stream", self.clock.tick()), position)
+        table.read = end
+
+    def deliver(self, name):
+        flow_delivery, backlog = self.deliveries[name]
+        return flow_delivery._deliver_next_batch(backlog)
+
+    def step(self):
+        try:
+            if self.random.random() < 0.5:
+                self.read(self.random.choice(list(self.intakes)))
+            else:
+                self.deliver(self.random.choice(list(self.deliveries)))
+        except Unavailable:
+            self.start()
+            for name in self.intakes:
+                self.tables[name].read = self.pipeline.state.rows.get(state.POSITIONS + name, 0)
+
+    def interrupt(self, writing=""):
+        """During a write the other threads go on."""
+        if self.is_calm:
+            return
+        if "kills" in self.hazards and self.random.random() < (0.1 if writing else 0.02):
+            raise Unavailable("Killed.")
+        while writing and self.random.random() < 0.4:
+            self.read(self.random.choice(list(self.intakes)))
+
+    def come_to_rest(self):
+        self.is_calm, quiet = True, 0
+        for _ in range(200):
+            logs = [len(table.log) for table in self.tables.values()]
+            for name in self.intakes:
+                while self.tables[name].read < len(self.tables[name].log):
+                    self.read(name)
+            is_busy = any([self.deliver(name) for name in self.deliveries])  # noqa: C419
+            is_busy |= logs != [len(table.log) for table in self.tables.values()]
+            quiet = 0 if is_busy or any(self.pipeline.state.rows.items(state.PLACES)) else quiet + 1
+            if quiet == 2:
+                return
+        raise AssertionError(list(self.pipeline.state.rows.items(state.PLACES)))
+
+    # -- the users
+
+    def insert(self, key, **marks):
+        self.made += 1
+        self.tables["erp"].insert({"id": str(key), "name": f"p{self.made}", "price": self.made}, **marks)
+
+    def change_keys(self):
+        erp, marks = self.tables["erp"], {"transaction": str(self.clock.tick())}
+        rows = sorted(erp.rows, key=lambda row: int(row["id"]))
+        free = self.random.choice([key for key in range(1, 30) if not erp.find(id=str(key))][:4])
+        if len(rows) < 4:
+            return self.insert(free, **marks)
+        one, other, third = self.random.sample(rows, 3)
+        a, b, c = one["id"], other["id"], third["id"]
+        up = [(row, int(row["id"]) + 1) for row in rows if int(a) <= int(row["id"]) < 1000]
+        choices = [[(one, free)], [(one, free), (one, a)], [(one, free), ("new", a)], [(other, None), (one, b)]]
+        choices += [up[::-1], [(one, free), (other, a), (one, b)], [(one, None)], [(one, a)]]
+        if "overlaps" in self.hazards:
+            choices += [up, [(one, b), (other, a)], [(one, b), (other, c), (third, a)], [(one, b), (one, free)]]
+            choices += [[(one, b), (other, None)], [(one, b), (one, None)]]
+            choices += [[("new", a), *up]] if up and "kills" not in self.hazards else []
+        for row, key in self.random.choice(choices):
+            print("erp:", row, "to", key)
+            if row == "new":
+                self.insert(key, **marks)
+            elif key is None:
+                erp.delete(row, **marks)
+            else:
+                erp.update(row, {"id": str(key), "price": row["price"] + 100 * self.random.randint(0, 1)}, **marks)
+        return None
+
+    def edit_a_copy(self, names):
+        system, name = self.random.choice(["branch", "till"]), self.random.choice(names)
+        table = self.tables[system]
+        if (row := table.find(own=name)) and self.colours.setdefault(name, (system, None))[0] == system:
+            self.colours[name] = (system, f"c{self.random.randrange(1000)}")
+            table.update(row, {"colour": self.colours[name][1]})
+
+    def rename_in_a_copy(self):
+        """The ERP rests meanwhile: a write that it has not read the change for could meet another row."""
+        self.come_to_rest()
+        self.is_calm = False
+        for system in self.random.sample(["branch", "till"], self.random.randint(1, 2)):
+            table = self.tables[system]
+            self.made += 1
+            table.update(self.random.choice(table.rows[:2]), {"id": str(1000 + 10 * self.made)})
+            for _ in range(self.random.randint(0, 6)):
+                self.step()
+        self.come_to_rest()
+        self.is_calm = False
+
+
+@pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.long] * (n > 3)) for n in range(SEEDS)])
+def test_all_tables_agree_and_keep_their_rows(seed, monkeypatch):
+    for name in ("ECHO_SECONDS", "REVIEW_SECONDS"):
+        monkeypatch.setattr(moves, name, 0)
+    for name in ("WAKE", "MOVING_SECONDS"):
+        monkeypatch.setattr(delivery, name, 0)
+    commit = Committer.commit
+
+    def interrupted_commit(*arguments, **keywords):
+        Tables.world.interrupt()
+        commit(*arguments, **keywords)
+
+    monkeypatch.setattr(Committer, "commit", interrupted_commit)
+    with crdtsync.open(None) as node:
+        world = World(node, seed)
+        monkeypatch.setattr(Tables, "world", world)
+        with world.backlogs:
+            run(world)
+
+
+def run(world):
+    print(world.hazards)
+    erp, copies = world.tables["erp"], [world.tables[name] for name in ("branch", "till", "warehouse")]
+    for key in range(2, 8):
+        world.insert(key)
+    world.come_to_rest()
+    first = [row["name"] for row in erp.rows]
+    for row in (row for table in copies for row in table.rows):
+        row["own"] = row["name"]
+    world.is_calm = False
+    for _ in range(15):
+        if {"copies rename", "erp is written"} <= world.hazards and world.random.random() < 0.15:
+            world.rename_in_a_copy()
+        world.change_keys()
+        for _ in range(world.random.choice([0, 2, 10, 25])):
+            world.step()
+            if world.random.random() < 0.15:
+                world.edit_a_copy(first)
+    world.come_to_rest()
+
+    colours = {name: colour for name, (_, colour) in world.colours.items()}
+    expected = [(id, name, price, colours.get(name)) for id, name, price, _ in erp.contents()]
+    for name in ("branch", "till", "warehouse"):
+        assert world.tables[name].contents(first) == expected, name
+    assert [row[:3] for row in world.tables["cache"].contents()] == [row[:3] for row in expected]
+    for table in copies:
+        kept = {row["name"]: row.get("own") for row in table.rows if row["name"] in first}
+        assert kept == {row["name"]: row["name"] for row in erp.rows if row["name"] in first}
+    assert sorted(world.node.keys("item:")) == sorted(f"item:{row[0]}" for row in expected)
+    assert list(world.pipeline.state.rows.items(state.DEAD_LETTERS)) == []

@@ -1,0 +1,93 @@
+"""A row that leaves an inbound filter leaves the systems that are only written to."""
+
+import pytest
+
+from crdtsync.hub import Event
+from tests.hub import fakes
+from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.test_renames import rename
+
+ACTIVE = "where = \"status == 'active'\"\n"
+
+
+def only_active(fields, data):
+    return fields if data["status"] == "active" else None
+
+
+class Topic(fakes.Log):
+    def lists_records(self, flow):
+        return False
+
+
+@pytest.fixture
+def start(hub, systems):
+    """An active item in an ERP, a cache, and a branch that is also read."""
+
+    def start(erp=ACTIVE, cache="", branch="", kind="tests.hub.fakes:Log"):
+        systems["erp"].put("A", status="active", price=1)
+        text = f'[entities.item]\n[systems.erp]\ntype = "{kind}"\n' + system("cache") + system("branch")
+        text += flow("erp", "in", erp) + flow("cache", "out", cache) + flow("branch", "both", branch)
+        running = ready(hub(text))
+        until(lambda: systems["cache"].get("A") and systems["branch"].get("A"))
+        settle(running, systems)
+        return running
+
+    return start
+
+
+@pytest.mark.parametrize("erp", [ACTIVE, f"transform = '{__name__}:only_active'"])
+@pytest.mark.parametrize("cache", ["", "map = { price = 'price' }"])
+def test_it_leaves_the_cache_and_comes_back(start, systems, erp, cache):
+    running = start(erp, cache)
+    systems["erp"].put("A", status="withdrawn")
+    until(lambda: not systems["cache"].records)
+    systems["branch"].put("A", price=2)
+    settle(running, systems)
+    assert (systems["cache"].records, running.node.map("item:A")["price"]) == ({}, 2)
+    systems["erp"].put("A", status="active")
+    until(lambda: systems["cache"].get("A", "price") == 2)
+    kinds = [change.kind for change in running.pipeline.change_log.changes("item")]
+    assert kinds == ["create", "withdraw", "update", "restore"]
+    assert not any(write.deleted for write in systems["branch"].writes)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"erp": ACTIVE + "deletes = false"},
+        {"cache": "deletes = false"},
+        {"branch": "where = 'price'"},
+        {"kind": f"{__name__}:Topic"},
+    ],
+    ids=str,
+)
+def test_it_stays(start, systems, options):
+    running = start(**options)
+    systems["erp"].put("A", status="withdrawn")
+    settle(running, systems)
+    assert systems["cache"].get("A", "status") == "active"
+
+
+def test_late_events_and_unsent_columns_do_not_count(start, systems):
+    running, erp = start(), systems["erp"]
+    erp.put("A", price=2)
+    erp.emit(Event("", {"id": "A", "status": "draft"}, version=1))
+    erp.emit(Event("", {"id": "A", "price": 3}))
+    settle(running, systems)
+    assert systems["cache"].get("A", "price") == 2
+    left = erp.put("A", status="withdrawn")
+    erp.emit(Event("", {"id": "A", "status": "active"}, version=left.version - 1))
+    settle(running, systems)
+    assert not systems["cache"].records
+
+
+def test_a_row_that_is_outside_can_be_renamed_and_deleted(start, systems):
+    running, erp = start(), systems["erp"]
+    rename(erp, ("A", "B"), status="withdrawn")
+    until(lambda: systems["branch"].get("B") and not systems["branch"].get("A"))
+    settle(running, systems)
+    assert not systems["cache"].records
+    erp.delete("B")
+    until(lambda: not systems["branch"].records)
+    erp.put("B", status="active")
+    until(lambda: systems["cache"].get("B"))
