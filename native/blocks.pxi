@@ -5,6 +5,7 @@ cdef enum:
     BLOCK_FIXED = 12
     BLOCK_KEY_MAX = 511
     BLOCK_PREFETCH = 768  # the usual size of a block's offsets and keys
+    MERGED_WITHOUT_GIL = 256 << 10  # bytes; less work keeps the GIL, since getting it back takes longer
     BLOCK_SIZE_MIN = 256
     BLOCK_SIZE_MAX = 32768
     LOW_STRING = 0  # the numbers of a block's strings
@@ -34,11 +35,11 @@ cdef struct BlockItem:
     BlockText value
 
 
-cdef inline size_t get16(const unsigned char* at) noexcept:
+cdef inline size_t get16(const unsigned char* at) noexcept nogil:
     return <size_t>at[0] | <size_t>at[1] << 8
 
 
-cdef inline void set16(unsigned char* at, size_t value) noexcept:
+cdef inline void set16(unsigned char* at, size_t value) noexcept nogil:
     at[0] = value & 0xFF
     at[1] = value >> 8
 
@@ -53,11 +54,11 @@ cdef inline bytes block_bytes(BlockText text):
     return PyBytes_FromStringAndSize(<const char*>text.data, text.size)
 
 
-cdef inline int text_order(BlockText x, BlockText y) noexcept:
+cdef inline int text_order(BlockText x, BlockText y) noexcept nogil:
     return compared(x.data, x.size, y.data, y.size)
 
 
-cdef inline BlockText block_string(const Block* block, size_t number) noexcept:
+cdef inline BlockText block_string(const Block* block, size_t number) noexcept nogil:
     cdef BlockText found
     cdef const unsigned char* at = block.data + BLOCK_HEAD + 2 * number
     found.data = block.data + get16(at)
@@ -65,7 +66,7 @@ cdef inline BlockText block_string(const Block* block, size_t number) noexcept:
     return found
 
 
-cdef bint block_open(Block* block, const unsigned char* data, size_t size) noexcept:
+cdef bint block_open(Block* block, const unsigned char* data, size_t size) noexcept nogil:
     """Return whether a block is intact. If so, all its strings lie inside it."""
     cdef size_t count, number, covered, disorder = 0
     cdef const unsigned char* offsets = data + BLOCK_HEAD
@@ -94,31 +95,81 @@ def block_head(bytes block not None):
 
 
 def blocks_merge(list blocks not None, Entries puts not None, Entries deletes not None, tuple spans, Py_ssize_t size):
-    cdef Py_ssize_t put, put_stop, delete, delete_stop, count, number
-    cdef BlockText low = block_text(b""), high = low
-    cdef Entries old = Entries()
-    cdef BlockItem* items
-    put, put_stop, delete, delete_stop = spans
     if not BLOCK_SIZE_MIN <= size <= BLOCK_SIZE_MAX:
         raise ValueError("the size of a block is out of range")
-    put, put_stop = max(put, 0), min(put_stop, puts.size)
-    blocks_unpack(blocks, old, &low, &high)
-    items = <BlockItem*>PyMem_Malloc((old.size + max(put_stop - put, 0) + 1) * sizeof(BlockItem))
-    if items == NULL:
-        raise MemoryError
-    try:
-        count = items_merge(items, old, puts, put, put_stop, deletes, max(delete, 0), min(delete_stop, deletes.size))
+    cdef _BlockMerge merge = _BlockMerge(tuple(blocks), puts, deletes, spans, size)
+    if merge.work >= MERGED_WITHOUT_GIL:
+        with nogil:
+            merge.run()
+    else:
+        merge.run()
+    return list(merge.packed.pairs(0, merge.packed.size))
+
+
+@cython.final
+@cython.internal
+cdef class _BlockMerge:
+    # One call of `blocks_merge`. It owns the blocks, whatever other threads do with their list.
+    cdef tuple blocks
+    cdef BlockText* texts  # of the blocks
+    cdef BlockItem* items
+    cdef Entries puts, deletes, old
+    cdef Entries packed  # the new blocks, by their upper bounds
+    cdef Py_ssize_t count, put, put_stop, delete, delete_stop
+    cdef size_t size
+    cdef size_t work  # bytes of the blocks and the puts
+
+    def __cinit__(self, tuple blocks, Entries puts, Entries deletes, tuple spans, size_t size):
+        cdef Py_ssize_t put, put_stop, delete, delete_stop, number
+        put, put_stop, delete, delete_stop = spans
+        self.put, self.put_stop = max(put, 0), min(put_stop, puts.size)
+        self.delete, self.delete_stop = max(delete, 0), min(delete_stop, deletes.size)
+        self.blocks, self.count, self.puts, self.deletes, self.size = blocks, len(blocks), puts, deletes, size
+        self.old, self.packed = Entries(), Entries()
+        self.texts = <BlockText*>PyMem_RawMalloc((self.count + 1) * sizeof(BlockText))
+        if self.texts == NULL:
+            raise MemoryError
+        for number in range(self.count):
+            if type(blocks[number]) is not bytes:
+                raise TypeError("a block must be bytes")
+            self.texts[number] = block_text(blocks[number])
+            self.work += self.texts[number].size
+        for number in range(self.put, self.put_stop):
+            self.work += <size_t>puts.entries[number].key + puts.entries[number].value
+
+    def __dealloc__(self):
+        PyMem_RawFree(self.texts)
+        PyMem_RawFree(self.items)
+
+    cdef int run(self) except -1 nogil:
+        cdef BlockText low, high
+        cdef Py_ssize_t count, number
+        low.data, low.size = <const unsigned char*>b"", 0
+        high = low
+        blocks_unpack(self.texts, self.count, self.old, &low, &high)
+        count = self.old.size + max(self.put_stop - self.put, 0)
+        self.items = <BlockItem*>PyMem_RawMalloc((count + 1) * sizeof(BlockItem))
+        if self.items == NULL:
+            return out_of_memory()
+        count = items_merge(
+            self.items, self.old, self.puts, self.put, self.put_stop, self.deletes, self.delete, self.delete_stop
+        )
         for number in range(count):
-            if items[number].key.size > BLOCK_KEY_MAX:
-                raise ValueError(BLOCK_DISORDERED)
-        if count and (text_order(items[0].key, low) <= 0 or (high.size and text_order(items[count - 1].key, high) > 0)):
-            raise ValueError(BLOCK_DISORDERED)
-        return items_pack(items, count, low, high, size)
-    finally:
-        PyMem_Free(items)
+            if self.items[number].key.size > BLOCK_KEY_MAX:
+                return fail_disordered()
+        if count and text_order(self.items[0].key, low) <= 0:
+            return fail_disordered()
+        if count and high.size and text_order(self.items[count - 1].key, high) > 0:
+            return fail_disordered()
+        self.packed.grow(self.work + self.work // 4)  # rarely has to grow again
+        return items_pack(self.packed, self.items, count, low, high, self.size)
 
 
-cdef inline BlockItem item_at(Entries entries, Py_ssize_t number) noexcept:
+cdef int fail_disordered() except -1 with gil:
+    raise ValueError(BLOCK_DISORDERED)
+
+
+cdef inline BlockItem item_at(Entries entries, Py_ssize_t number) noexcept nogil:
     cdef BlockItem item
     cdef const Entry* entry = &entries.entries[number]
     item.key.data, item.key.size = entries.data + entry.at, entry.key
@@ -126,23 +177,24 @@ cdef inline BlockItem item_at(Entries entries, Py_ssize_t number) noexcept:
     return item
 
 
-cdef int blocks_unpack(list blocks, Entries out, BlockText* low, BlockText* high) except -1:
+cdef int blocks_unpack(
+    const BlockText* blocks, Py_ssize_t count, Entries out, BlockText* low, BlockText* high
+) except -1 nogil:
     """Add the entries of consecutive blocks to `out`, and set their outer bounds."""
     cdef Block block
     cdef BlockText prefix, suffix, value
     cdef Fresh at
-    cdef bytes data
     cdef Py_ssize_t place
     cdef size_t number
-    for place, data in enumerate(blocks):
-        if data is None:
-            raise TypeError("a block must be bytes")
-        if not block_open(&block, block_text(data).data, PyBytes_GET_SIZE(data)):
-            raise ValueError(BLOCK_MALFORMED)
+    for place in range(count):
+        if not block_open(&block, blocks[place].data, blocks[place].size):
+            with gil:
+                raise ValueError(BLOCK_MALFORMED)
         if place == 0:
             low[0] = block_string(&block, LOW_STRING)
         elif not high.size or text_order(high[0], block_string(&block, LOW_STRING)):
-            raise ValueError(BLOCK_MISPLACED)
+            with gil:
+                raise ValueError(BLOCK_MISPLACED)
         high[0], prefix = block_string(&block, HIGH_STRING), block_string(&block, PREFIX_STRING)
         for number in range(block.count):
             suffix = block_string(&block, KEY_STRINGS + number)
@@ -152,17 +204,17 @@ cdef int blocks_unpack(list blocks, Entries out, BlockText* low, BlockText* high
             memcpy(at.key + prefix.size, suffix.data, suffix.size)
             memcpy(at.value, value.data, value.size)
     if low.size > BLOCK_KEY_MAX or high.size > BLOCK_KEY_MAX:
-        raise ValueError(BLOCK_DISORDERED)
+        return fail_disordered()
     for place in range(1, out.size):
         if text_order(item_at(out, place - 1).key, item_at(out, place).key) >= 0:
-            raise ValueError(BLOCK_DISORDERED)
+            return fail_disordered()
     return 0
 
 
 cdef Py_ssize_t items_merge(
     BlockItem* items, Entries old, Entries puts, Py_ssize_t put, Py_ssize_t put_stop, Entries deletes,
     Py_ssize_t delete, Py_ssize_t delete_stop,
-) except -1:
+) except -1 nogil:
     """Fill `items` with the entries that remain, in strictly ascending order. Return their number."""
     cdef Py_ssize_t count = 0, at = 0
     cdef BlockItem item
@@ -173,7 +225,8 @@ cdef Py_ssize_t items_merge(
             put += 1
             order = text_order(items[count - 1].key, item.key) if count else -1
             if order > 0:
-                raise ValueError("the entries to put are not sorted")
+                with gil:
+                    raise ValueError("the entries to put are not sorted")
             count -= order == 0
         else:
             item = item_at(old, at)
@@ -191,13 +244,14 @@ cdef Py_ssize_t items_merge(
     return count
 
 
-cdef inline size_t text_shared(BlockText x, BlockText y, size_t most) noexcept:
+cdef inline size_t text_shared(BlockText x, BlockText y, size_t most) noexcept nogil:
     """Return the length of the common prefix, which is known to be at most `most`."""
     return common_prefix(x.data, y.data, min(most, y.size))
 
 
-cdef list items_pack(const BlockItem* items, Py_ssize_t count, BlockText low, BlockText high, size_t size):
-    cdef list packed = []
+cdef int items_pack(
+    Entries packed, const BlockItem* items, Py_ssize_t count, BlockText low, BlockText high, size_t size
+) except -1 nogil:
     cdef Py_ssize_t first = 0, number
     cdef size_t total = 0, shared = items[0].key.size if count else 0, fewer, more, bound
     for number in range(count):
@@ -205,23 +259,26 @@ cdef list items_pack(const BlockItem* items, Py_ssize_t count, BlockText low, Bl
         bound = high.size if number == count - 1 else items[number].key.size
         fewer = text_shared(items[first].key, items[number].key, shared)
         if number > first and BLOCK_FIXED + low.size + bound + total + more - (number - first) * fewer > size:
-            packed.append(block_encode(items + first, number - first, low, items[number - 1].key, shared, total))
+            block_encode(packed, items + first, number - first, low, items[number - 1].key, shared, total)
             low, first, total, fewer = items[number - 1].key, number, 0, items[number].key.size
         total, shared = total + more, fewer
-    packed.append(block_encode(items + first, count - first, low, high, shared, total))
-    return packed
+    return block_encode(packed, items + first, count - first, low, high, shared, total)
 
 
-cdef inline size_t block_put(unsigned char* block, size_t number, size_t at, const unsigned char* data, size_t size) noexcept:
+cdef inline size_t block_put(unsigned char* block, size_t number, size_t at, const unsigned char* data, size_t size) noexcept nogil:
     set16(block + BLOCK_HEAD + 2 * number, at)
     memcpy(block + at, data, size)
     return at + size
 
 
-cdef tuple block_encode(const BlockItem* items, size_t count, BlockText low, BlockText high, size_t shared, size_t total):
-    """Return (high, block). `total` is the size of the entries with their offsets and full keys."""
-    cdef bytes block = PyBytes_FromStringAndSize(NULL, BLOCK_FIXED + low.size + high.size + shared + total - count * shared)
-    cdef unsigned char* data = <unsigned char*>PyBytes_AS_STRING(block)
+cdef int block_encode(
+    Entries packed, const BlockItem* items, size_t count, BlockText low, BlockText high, size_t shared, size_t total
+) except -1 nogil:
+    """Add a block under the key `high`. `total` is the size of the entries with their offsets and full keys."""
+    cdef Fresh fresh
+    packed.make(high.size, BLOCK_FIXED + low.size + high.size + shared + total - count * shared, &fresh)
+    memcpy(fresh.key, high.data, high.size)
+    cdef unsigned char* data = fresh.value
     cdef size_t at = BLOCK_FIXED + 4 * count, number, covered
     set16(data + 4, count)
     at = block_put(data, LOW_STRING, at, low.data, low.size)
@@ -233,7 +290,7 @@ cdef tuple block_encode(const BlockItem* items, size_t count, BlockText low, Blo
     for number in range(count):
         at = block_put(data, KEY_STRINGS + count + number, at, items[number].value.data, items[number].value.size)
     set32(data, crc32(0, data + 4, covered - 4))
-    return block_bytes(high), block
+    return 0
 
 
 # -- reading

@@ -11,14 +11,14 @@ cdef extern from "Python.h":  # unlike PyMem_Malloc, these do not need the GIL
 
 cdef enum:
     VARINT_MAX = 10  # bytes of the longest varint
-    STACK_ROOM = 512  # most rows fit without touching the heap
+    STACK_ROOM = 2048  # most rows and records fit without touching the heap
 
 
 cdef struct Buffer:
     unsigned char* data
     Py_ssize_t size
     Py_ssize_t room
-    unsigned char stack[512]
+    unsigned char stack[2048]
 
 
 cdef inline int out_of_memory() except -1 with gil:

@@ -78,6 +78,13 @@ cdef class Entries:
                 low = middle + 1
         return low
 
+    def reach(self, Py_ssize_t start, Py_ssize_t stop, Py_ssize_t size):
+        cdef Py_ssize_t number = max(start, 0)
+        while number < min(stop, self.size) and size > 0:
+            size -= <Py_ssize_t>self.entries[number].key + self.entries[number].value
+            number += 1
+        return number
+
     def key(self, Py_ssize_t number):
         if not 0 <= number < self.size:
             return None

@@ -89,6 +89,21 @@ def test_blocks_hold_what_a_dict_would(first: Pairs, second: Pairs, deletes: lis
             assert list(cursor) == expected
 
 
+def test_a_merge_that_is_large_enough_to_release_the_gil_gives_the_same_blocks_and_errors() -> None:
+    pairs = [(b"key %06d" % number, b"%d" % number * 20) for number in range(6000)]
+    results = [merge(each, merge(each, [], pairs[::2], []), pairs[1::2], [pairs[2][0]]) for each in implementations()]
+    assert results[0] == results[-1]
+    assert read_all(implementations()[0], results[0]) == pairs[:2] + pairs[3:]
+    *intact, (high, block) = results[0]
+    for each in implementations():
+        with pytest.raises(ValueError, match="fails its checksum"):
+            merge(each, [*intact, (high, b"?" + block)], [], [])
+        with pytest.raises(ValueError, match="out of place"):
+            merge(each, intact[:5] + intact[6:], [], [])
+        with pytest.raises(ValueError, match="out of order"):
+            merge(each, intact, [(b"z", b"")], [])
+
+
 @pytest.mark.parametrize("implementation", implementations())
 def test_a_flipped_bit_is_detected_or_changes_one_value(implementation: str) -> None:
     blocks = merge(implementation, [], SOME, [])

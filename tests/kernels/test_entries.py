@@ -56,6 +56,13 @@ def test_add_keys_stores_empty_values(make: Callable[[], Any]) -> None:
     assert list(entries.pairs(0, 2)) == [(b"a", b""), (b"b", b"")]
 
 
+def test_reach_counts_entries_up_to_a_size(make: Callable[[], Any]) -> None:
+    entries = make()
+    entries.add([(b"a", b"1234"), (b"b", b""), (b"c", b"1234")])
+    assert [entries.reach(0, 3, size) for size in (0, 1, 5, 6, 7, 99)] == [0, 1, 1, 2, 3, 3]
+    assert [entries.reach(*within, 99) for within in ((1, 2), (-1, 9), (3, 9))] == [2, 3, 3]
+
+
 def test_many_large_entries_are_sorted(make: Callable[[], Any]) -> None:
     rng = random.Random(1)
     entries, pairs = make(), {}

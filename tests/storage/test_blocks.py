@@ -67,6 +67,8 @@ def test_blocks_agree_with_the_map_in_memory(commits: list, size: int, most: int
     with tempfile.TemporaryDirectory() as place, pytest.MonkeyPatch.context() as patch:
         patch.setattr(lmdb_kv, "block_size", lambda env: size)
         patch.setattr(blocks, "SLICE", most)
+        patch.setattr(blocks, "SLICE_BYTES", 4 * size)
+        patch.setattr(blocks, "RUN", 4 * most)
         model, touched = MemoryMap(), set[bytes]()
         with closing(LmdbMap(Path(place) / "m", 1 << 28)) as table:
             table.on_write = lambda _, keys: touched.update(keys)

@@ -58,6 +58,14 @@ class Entries:
         """Return the index of the first sorted entry whose key is greater than `key`."""
         return bisect_right(self._pairs, key, key=_key)
 
+    def reach(self, start: int, stop: int, size: int) -> int:
+        """Return the index after the entries from `start` on that first have `size` bytes, but at most `stop`."""
+        number = max(start, 0)
+        while number < min(stop, len(self._pairs)) and size > 0:
+            size -= sum(map(len, self._pairs[number]))
+            number += 1
+        return number
+
     def key(self, number: int) -> bytes | None:
         """Return the key at an index, or None if there is no such entry."""
         return self._pairs[number][0] if 0 <= number < len(self._pairs) else None

@@ -25,8 +25,9 @@ log = logging.getLogger("crdtsync.storage")
 PACKED = {ROWS: "row-blocks", LOG: "log-blocks"}  # the LMDB database of each; before format 2.0, it had the same name
 LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper bound
 PAGE_HEADER = 24  # of LMDB 1, the larger one
-SLICE = 2048  # most puts per kernel call, which bounds its memory and how long it holds the GIL
-RUN = 12  # adjacent blocks per kernel call
+# The most puts, bytes of puts and adjacent blocks in one kernel call. They bound its memory, and are enough for it to
+# release the GIL.
+SLICE, SLICE_BYTES, RUN = 16384, 1 << 20, 64
 
 
 class BadBlock(lmdb.Error):
@@ -143,9 +144,9 @@ class BlockWriter:
         puts, deletes, held = self._puts, self._deletes, self._held
         high = held[-1][0]
         put_stop, delete_stop = (puts.after(high), deletes.after(high)) if high else (len(puts), len(deletes))
-        while put_stop - self._put > SLICE:
-            last = puts.key(self._put + SLICE - 1) or b""
-            self._merge(self._put + SLICE, deletes.after(last))
+        while (stop := puts.reach(self._put, min(self._put + SLICE, put_stop), SLICE_BYTES)) < put_stop:
+            last = puts.key(stop - 1) or b""
+            self._merge(stop, deletes.after(last))
             self._store(bisect_left(held, (last,), hi=len(held) - 1))
         self._merge(put_stop, delete_stop)
 

@@ -50,7 +50,7 @@ class Paging(NamedTuple):
     """The sizes by which a large commit to a copy-on-write map is cut into steps. The defaults suit LMDB."""
 
     page: int = 4096  # bytes that a change to one key copies
-    step_min: int = 1 << 20  # bytes of pages that one step copies
+    step_min: int = 8 << 20  # bytes of pages that one step copies; each step costs two syncs
     step_max: int = 16 << 20
     span: int = 1024  # adjacent puts or deletes that stay together
     probe: int = 16384  # bytes of the table that are read to estimate how far apart they are
