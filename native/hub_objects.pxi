@@ -61,6 +61,12 @@ cdef object MISSING = _dataclasses.MISSING
 cdef dict MAKERS = {}
 
 
+cdef object slot_of(instance, Py_ssize_t index):
+    """What a field holds, even if it is packed. None for a class that no compiled routine has made."""
+    maker = MAKERS.get(type(instance))
+    return None if maker is None else (<Maker>maker).get(instance, index)
+
+
 cdef object dataclass_of(kind):
     return kind if "__dataclass_fields__" in vars(kind) else kind.__base__
 

@@ -79,10 +79,43 @@ cpdef dict parse_row(list columns, texts):
     return data
 
 
+@cython.final
+@cython.no_gc
+cdef class TextRow:
+    """What a `packed.PackedEvent` holds of a row that a query has returned: the arguments of `parse_row`."""
+
+    cdef list columns
+    cdef object texts
+
+    def __cinit__(self, list columns not None, texts):
+        self.columns, self.texts = columns, texts
+
+    def parsed(self):
+        return parse_row(self.columns, self.texts)
+
+    cdef bint includes(self, dict part) except -1:
+        """Whether it has all items of a dict. Only those are parsed."""
+        cdef Py_ssize_t index, found = 0
+        for index in range(len(self.columns)):
+            name, parser = self.columns[index]
+            value = part.get(name, MISSING)
+            if value is not MISSING:
+                text = self.texts[index]
+                if (None if text is None else parse_text(parser, text)) != value:
+                    return False
+                found += 1
+        return found == len(part)
+
+
 def read_events(resource, list columns not None, rows, version, own, event_type):
-    """The events of `rows.Source.read`, before it completes them."""
-    cdef Maker events = maker_of(event_type)
-    return [events.make((resource, parse_row(columns, texts), False, "", None, version, True, own)) for texts in rows]
+    """The events of `rows.Source.read`, before it completes them. `event_type` is `Event` or `PackedEvent`."""
+    cdef Maker maker = maker_of(event_type)
+    cdef bint parses = event_type is dataclass_of(event_type)
+    cdef list events = []
+    for texts in rows:
+        data = parse_row(columns, texts) if parses else TextRow(columns, texts)
+        events.append(maker.make((resource, data, False, "", None, version, True, own)))
+    return events
 
 
 cdef inline uint32_t uint32_at(const unsigned char* data) noexcept:

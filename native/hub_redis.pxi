@@ -90,7 +90,7 @@ cdef bint append_stored_record(Buffer* out, StoredRecord record, object dumps) e
 
 
 cdef bint append_write(Buffer* out, object write, object dumps) except -1:
-    data = maker_of(type(write)).get(write, WRITE_DATA) if type(write) in MAKERS else None
+    data = slot_of(write, WRITE_DATA)
     if type(data) is StoredRecord:
         return append_stored_record(out, data, dumps)
     return append_record(out, write, dumps)

@@ -36,16 +36,20 @@ cdef class SettledWriter:
         cdef Row row = self.row
         cdef Py_ssize_t index
         cdef dict values = {}, times = {}, with_exists
+        cdef Field* field
         if row.link_count == LINKS_MAX:
             return False
+        created = time_object(row.links[0].created)
         for index in range(row.field_count):
             name = row.name_of(index)
             if not self.sends(name):
                 return False
-            values[name] = row.decoded(row.fields[index].value)
-            times[name] = time_object(row.time_of(&row.fields[index]))
+            field = &row.fields[index]
+            values[name] = row.decoded(field.value)
+            is_as_created = field.winner == ORIGINAL and not is_nil(field.value)
+            times[name] = created if is_as_created else time_object(row.time_of(field))
         with_exists = values.copy()
-        with_exists[EXISTS], times[EXISTS] = True, time_object(row.links[0].created)
+        with_exists[EXISTS], times[EXISTS] = True, created
         intent = self.intent_type(intent_id, with_exists, times, {}, -INFINITY)
         if self.builder is None:
             item = self.flow.item_for(key, self.records.rows[key], intent, None)
@@ -115,7 +119,7 @@ cdef class SettledWriter:
             return self.note_stored(item, None, now)
         if event.deleted or event.aliases:
             return False
-        if not (symmetric and includes(event.data, item.write.changed)):
+        if not (symmetric and includes(event, item.write.changed)):
             if not self.flow.is_stored_unchanged(item, event):
                 return False
         time = event.time
@@ -176,9 +180,15 @@ cdef class SettledWriter:
         return True
 
 
-cdef bint includes(data, part) except -1:
-    """Whether both are dicts, and the first has all items of the second."""
-    if type(data) is not dict or type(part) is not dict:
+cdef bint includes(event, part) except -1:
+    """Whether an event's data has all items of a dict."""
+    if type(part) is not dict:
+        return False
+    data = slot_of(event, DATA)
+    if type(data) is TextRow:
+        return (<TextRow>data).includes(part)
+    data = event.data
+    if type(data) is not dict:
         return False
     for name, value in (<dict>part).items():
         if (<dict>data).get(name, data) != value:

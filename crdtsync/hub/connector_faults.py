@@ -24,6 +24,7 @@ STATUSES = ("ok", "retry", "rejected", "stale")
 GAP_KINDS = ("lost", "emptied", "restored")
 STORABLE = "None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts"
 
+_NEEDS_NO_CHECK = (type(None), PackedEvent)  # as a result's event
 _NUMBER_OR_NONE = frozenset({int, float, type(None)})
 _OPTIONAL_TEXTS = ("resource", "correlation", "type", "transaction")  # of an event
 _LIST = frozenset({list, tuple})
@@ -131,7 +132,7 @@ def check_results(results: Any, writes: Sequence[Write]) -> None:
             "It must return one Result for each write, in order."
         )
     for result in results:
-        if type(result) is Result and result.status == "ok" and result.event is None:
+        if type(result) is Result and result.status == "ok" and type(result.event) in _NEEDS_NO_CHECK:
             continue
         if not isinstance(result, Result):
             raise ConnectorBug(f"`write` returned {_kind(result)} in place of a Result. Result() reports success.")

@@ -45,13 +45,14 @@ class _Packed:
 
 
 class PackedEvent(_Packed, Event):
-    """It holds the bytes that `codec.pack` makes of its data."""
+    """It holds the bytes that `codec.pack` makes of its data, or a `TextRow` of native/hub_postgres.pxi."""
 
     __slots__ = ()
     compiled_codec: ClassVar[Any] = codec.COMPILED if compiled.AVAILABLE else None
 
     def decoded(self) -> Event:
-        data = codec.unpack(_packed_data_of(self))
+        packed = _packed_data_of(self)
+        data = codec.unpack(packed) if isinstance(packed, bytes) else packed.parsed()
         event: Event = self
         event.__class__ = Event
         event.data = data

@@ -2,6 +2,7 @@
 
 import copy
 import dataclasses
+from collections import Counter
 from datetime import UTC, time, timedelta
 from decimal import Decimal
 
@@ -11,10 +12,11 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync.hub import compiled, parse
-from crdtsync.hub.connector import Event, Page, Write
-from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.connector import Event, Page, Result, Write
+from crdtsync.hub.connector_faults import check_page, check_results
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.outbound.one_way import OneWay
+from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.packed import PackedEvent, PackedWrite
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
@@ -70,6 +72,24 @@ def test_values_and_keys_that_need_a_look_get_it(key, value):
             return repr(list(node.items("item:"))), pipeline.stats.totals().outcomes
 
     assert effects(packed) == effects(copy.copy)
+
+
+@needs_compiled
+@pytest.mark.parametrize(
+    ("texts", "unchanged"),
+    [(("1", "7", None), True), (("1", "8", None), False), (("1", None, None), False), (("1", "7", ""), False)],
+)
+def test_a_returned_row_is_decoded_only_if_it_differs_from_the_write(texts, unchanged):
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse("[entities.item]" + SOURCE + system("b") + flow("b", "both")))
+        Intake(pipeline, "a").apply([change(1, x=7, y=None)], ORIGIN)
+        writer = TwoWay(pipeline, pipeline.routes["b.item"])
+        columns = [("id", int), ("x", int), ("y", None)]
+        (event,) = compiled.native.read_events("", columns, [texts], 5, True, PackedEvent)
+        items, results = writer.plan(["1"]).items, [Result(event=event)]
+        check_results(results, [item.write for item in items])
+        writer.confirm(items, results, Counter())
+        assert (type(event) is PackedEvent) == unchanged
 
 
 TEXTS = st.text(max_size=5) | st.text("a'\"\\\n\x1f\x7f/é\u2028", max_size=5) | st.just("x" * 700)

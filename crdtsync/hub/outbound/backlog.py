@@ -116,6 +116,7 @@ class RowReader:
         self._follower = FlowFollower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX)
         self._keys: deque[str] = deque()  # that are due before the consumer's position
         self._more = False  # the consumer's last batch was full
+        self._was_idle = False  # it stood only for ignored batches, with nothing to write
         if route.two_way:
             pipeline.committer.flow_followers[flow.name] = self._follower
 
@@ -128,8 +129,11 @@ class RowReader:
     def _read(self, timeout: float) -> bool:
         """Take a batch of the consumer, then the keys that were handed over in place of the batches that it ignores."""
         follower = self._follower
-        follower.committed.clear()
         is_local = self._two_way and self._pipeline.layouts[follower.entity].settles
+        if is_local and self._was_idle:  # else it would pass and commit each batch that only concerns other flows
+            follower.committed.wait(timeout)
+            timeout = 0
+        follower.committed.clear()
         batch = follower.consumer.next(timeout=0 if is_local else timeout)
         if batch is None and is_local and follower.committed.wait(timeout):  # an ignored batch wakes no consumer
             batch = follower.consumer.next(timeout=0)
@@ -140,6 +144,7 @@ class RowReader:
         keys += [follower.handed.popleft() for _ in range(len(follower.handed))]
         self._keys.extend(dict.fromkeys(keys))
         self._more = len(batch) >= self._flow.batch_size
+        self._was_idle = not len(batch) and not keys
         return True
 
     def commit(self) -> None:

@@ -157,6 +157,15 @@ def test_compiled_and_reference_parse_the_rows_of_queries_alike(cells):
 
 
 @needs_native
+def test_the_row_of_an_own_write_is_parsed_when_it_is_read():
+    from crdtsync.hub import _native
+
+    columns = [(name, values.PARSERS.get(oid)) for name, oid in TYPES.items()]
+    packed, parsed = (_native.read_events("items", columns, [ROW], 5, True, kind) for kind in (PackedEvent, Event))
+    assert type(packed[0]) is PackedEvent and packed == parsed
+
+
+@needs_native
 def test_damaged_bytes_have_the_same_outcome_in_both():
     def outcome(implementation, message):
         try:

@@ -18,6 +18,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Relation
 from crdtsync.hub.connectors.postgres.settings import Options
+from crdtsync.hub.packed import PackedEvent
 from crdtsync.hub.spec import Flow
 
 NUMBER_BITS = 12  # leaves 2 PiB of log within 63 bits
@@ -110,7 +111,8 @@ class Source:
         """The events for rows that a query returned as text."""
         resource, columns = self.resource, self.table.parsers
         if compiled.AVAILABLE:
-            events = compiled.native.read_events(resource, columns, rows, version, own, Event)
+            kind = PackedEvent if own else Event  # of the hub's own write, mostly only the changed columns are read
+            events = compiled.native.read_events(resource, columns, rows, version, own, kind)
         else:
             parsed = (values.parse_row(columns, texts) for texts in rows)
             events = [Event(resource, data, version=version, current=True, own=own) for data in parsed]
