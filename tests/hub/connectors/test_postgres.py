@@ -242,6 +242,23 @@ def test_a_page_is_confirmed_only_after_it_was_stored(db, monkeypatch):
     stream.until(lambda _: db.confirmed() >= stored)
 
 
+def test_a_backlog_is_confirmed_only_up_to_a_page_that_has_waited_for_the_disk(db, monkeypatch):
+    monkeypatch.setattr(replication, "PAGE_EVENTS", 10)
+    monkeypatch.setattr(replication, "CONFIRM_SECONDS", 600)
+    stream = db.stream()
+    stream.until(lambda _: True)  # the first confirmation follows this page
+    on_disk, left, unacknowledged = stream.position["lsn"], 300, 0
+    for first in range(0, left, 10):
+        db.run(f"INSERT INTO products (sku) SELECT n FROM generate_series({first}, {first + 9}) n")
+    while left:
+        page = stream.until(lambda _: True)
+        assert db.confirmed() <= on_disk
+        left, unacknowledged = left - len(page.events), unacknowledged + (not page.acknowledges)
+        on_disk = stream.position["lsn"] if page.acknowledges else on_disk
+    assert unacknowledged
+    assert stream.until(lambda _: True).acknowledges
+
+
 def test_an_idle_stream_releases_the_log(db, monkeypatch):
     monkeypatch.setattr(replication, "CONFIRM_SECONDS", 0)
     stream = db.stream()
