@@ -91,8 +91,8 @@ class Item(Struct, gc=False):
 class PackedItem(Item, gc=False):
     """With a `PackedWrite` of a flow whose columns are its fields."""
 
-    @property
-    def values(self) -> Snapshot:  # type: ignore[misc, override]
+    @property  # type: ignore[misc]
+    def values(self) -> Snapshot:  # type: ignore[override]
         return self.write.data
 
 
