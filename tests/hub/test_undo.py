@@ -23,6 +23,7 @@ from crdtsync.hub.worker import Worker
 from crdtsync.service.server import serve
 from crdtsync.testing import Cluster
 from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.test_renames import rename
 from tests.web.hub_world import token_for
 from tests.web.serving import served
 
@@ -268,6 +269,46 @@ def test_only_records_that_the_system_has_just_created_are_deleted(world, system
     assert (outcome["deleted"], left_alone(outcome)) == (1, [("late", "", "changed after the plan was made")])
     expected = {"found": 5, "gone": 5, "reloaded": 5, "new": None, "edited": 1, "brief": None, "late": 2}
     assert {key: w.everywhere(key, "price") for key in expected} == expected
+
+
+def test_history_undo_and_forget_follow_a_record_through_renames(world):
+    w = world()
+    for key, price in (("A", 1), ("B", 2), ("C", 3)):
+        w.erp.put(key, price=price)
+    since = w.settle()
+    for key in "AB":
+        w.erp.put(key, price=0)
+    w.erp.delete("C")
+    w.settle()
+    for changes in ([("A", "B"), ("B", "A")], [("B", "C")]):  # a swap, and on to the deleted record's key
+        rename(w.erp, *changes)
+        w.settle()
+    w.put("erp", "B", price=9)
+
+    def past(key):
+        return [(each["key"], each["kind"], each["fields"] and values(each)) for each in w.history(key)]
+
+    assert past("C") == [
+        ("C", "rename", []),
+        ("B", "rename", []),
+        ("A", "update", {"price": (1, 0)}),
+        ("A", "create", {"price": (None, 1)}),
+    ]
+    assert past("B") == [("B", "create", {"price": (None, 9)})]
+    for filters in ({"change": w.history("C")[2]["id"]}, {"key": "C", "since": since}):
+        assert [(step["key"], step["new"]) for step in w.plan(**filters)["steps"]] == [("C", 1)]
+    assert ("C", "", "another record has its key now") in left_alone(w.plan(system="erp", since=since))
+
+    def swap():
+        rename(w.erp, ("A", "C"), ("C", "A"))
+        w.settle()
+
+    assert w.undo(swap, system="erp", since=since, fields=("price",))["fields"] == 0
+    w.undo(system="erp", since=since, fields=("price",))
+    assert [w.everywhere(key, "price") for key in "ABC"] == [1, 9, 2]
+    actions.forget(w.store, "item", "C")
+    assert {each["fields"] for each in w.history("C")} == {None}
+    assert past("B") == [("B", "create", {"price": (None, 9)})]
 
 
 # -- stock

@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import heapq
 import itertools
+import math
 import re
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import cache, partial
 from typing import Any, Literal, NamedTuple
 
 import zstandard
@@ -26,6 +28,7 @@ from crdtsync.hub.state import ROW_BYTES_MAX, State
 ROW_OVERHEAD = 200  # bytes that the store needs for a row beside its value, roughly
 COMPRESSION_LEVEL = 1
 STARTS = state.ROOT + "changes-from/"  # + entity: changes that were committed up to this time may be missing
+RENAMED = state.ROOT + "changes-renamed/"  # + entity: an id that changes whenever a record gets a new key
 CHANGE_ID = re.compile(r"([0-9a-f]{6})-([0-9]{1,14})")  # a digest of its segment, and its number there
 
 # A record that gets a new key has a `rename` under that, and a `vacate` under the old key unless another record has
@@ -73,6 +76,17 @@ class Entry(NamedTuple):
     entity: str
     committed: float
     change: Change
+
+
+class Span(NamedTuple):
+    """The versions that a record has had under one key."""
+
+    key: str
+    first: int = 0
+    last: float = math.inf
+
+    def covers(self, change: Change) -> bool:
+        return change.key == self.key and self.first <= change.version <= self.last
 
 
 class PackedChange(Struct, gc=False):
@@ -185,17 +199,17 @@ class ChangeLog:
         """All that the log has of an entity, in the order of their commits."""
         return (entry.change for entry in self.entries(entity))
 
-    def entries(self, entity: str, *, since: float = 0, mentioning: Iterable[str] = ()) -> Iterator[Entry]:
+    def entries(self, entity: str, *, since: float = 0, mentioning: Collection[str] = ()) -> Iterator[Entry]:
         """In the order of their commits, from the commit time `since` on.
 
-        With `mentioning`, pages in which none of these texts occurs, as a key or otherwise, are left out.
+        With `mentioning`, pages in which none of these texts occurs, as a key or otherwise, are left out.  The caller
+        may add to them meanwhile.
         """
-        wanted = [codec.pack(text) for text in mentioning]
         segments = [self._places(entity, segment) for segment in self.ends(entity)]
         for place in heapq.merge(*segments, key=lambda place: place.page.committed):
             if place.page.committed >= since:
                 packed = zstandard.decompress(place.page.compressed)
-                if not wanted or any(text in packed for text in wanted):  # much quicker than decoding the page
+                if not mentioning or any(codec.pack(text) in packed for text in mentioning):  # quicker than decoding
                     yield from _entries(place.key, place.page, _decode_changes(packed))
 
     def entry(self, id: str) -> Entry | None:
@@ -211,6 +225,32 @@ class ChangeLog:
                     page = _decode_page(packed)
                     return next((entry for entry in _entries(key, page, page.changes()) if entry.id == id), None)
         return None
+
+    def renames(self, entity: str) -> str:
+        """An id that changes whenever a record gets a new key; empty if none ever has."""
+        return str(self._store.rows.get(RENAMED + entity, ""))
+
+    def spans(self, entity: str, key: str) -> list[Span]:
+        """The keys of the record that has this one, or had it last, back through its renames."""
+        spans = [Span(key)]
+        turns = cache(partial(self._turns, entity))
+        while self.renames(entity):
+            span = spans[-1]
+            earlier = [change for change in turns(span.key) if change.version <= span.last]
+            if len(spans) == 1 and earlier and earlier[-1].kind == "vacate":
+                earlier.pop()  # the record that has left is the one in question
+            turn = next((change for change in reversed(earlier) if change.kind in ("rename", "vacate")), None)
+            if turn is not None:
+                spans[-1] = span._replace(first=turn.version + (turn.kind == "vacate"))
+            if turn is None or turn.kind == "vacate":
+                break
+            spans.append(Span(turn.other_key, last=turn.other_version))
+        return spans
+
+    def _turns(self, entity: str, key: str) -> list[Change]:
+        """The changes by which a record has come to a key or has left it."""
+        changes = (entry.change for entry in self.entries(entity, mentioning=[key]))
+        return [change for change in changes if change.key == key and change.kind in ("create", "rename", "vacate")]
 
     def start(self, entity: str) -> float:
         """The commit time after which the log has every change of an entity; 0 if it has never lost one."""
@@ -238,19 +278,24 @@ class ChangeLog:
             rows[_page_key(entity, segment, end.count)] = codec.pack(LogPage(time.time(), count, end.size, compressed))
             end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
         rows[ends_prefix(entity) + segment] = codec.pack(end)
+        if any(type(change) is Change and change.kind == "rename" for change in changes):
+            rows[RENAMED + entity] = codec.pack(state.unique_id())
         return rows
 
-    def erase(self, entity: str, key: str) -> None:
-        """Remove the values from the changes of a record."""
-        packed_key = codec.pack(key)
+    def erase(self, entity: str, key: str) -> set[str]:
+        """Remove the values from all changes under a key, and its record's under former keys.  Returns the keys."""
+        spans = [Span(key), *self.spans(entity, key)]
+        keys = {span.key for span in spans}
         for item in self._bucket.items(f"{state.CHANGES}{entity}/"):
             page = _decode_page(item.value)
-            if packed_key not in zstandard.decompress(page.compressed):  # much quicker than decoding the page
+            packed = zstandard.decompress(page.compressed)
+            if not any(codec.pack(each) in packed for each in keys):  # much quicker than decoding the page
                 continue
             changes = page.changes()
-            kept = [_erased(change) if change.key == key else change for change in changes]
+            kept = [_erased(one) if any(span.covers(one) for span in spans) else one for one in changes]
             if kept != changes:
                 self._store.rows.put(item.key, replace(page, compressed=_compress(list(map(codec.pack, kept)))))
+        return keys
 
     # -- retention
 

@@ -29,6 +29,7 @@ def history(store: State, selection: Selection, *, limit: int = 0, offset: int =
     `offset` leaves out so many of the latest, and `as_of` those that were committed after that time.
     Returns `changes`, the `total` that match, and `complete_since`: the time before which the log has lost changes, or
     None if that does not concern the selection.  A change's `fields` are None if the log does not have its values.
+    A record is followed back through its renames; `other_key` is the key that it came from, or for `vacate` went to.
     """
     hub, selection = checked(store, selection)
     log, entities = ChangeLog(store), entities_of(hub, selection)
@@ -52,8 +53,9 @@ def history(store: State, selection: Selection, *, limit: int = 0, offset: int =
 def _entries(log: ChangeLog, entity: str, selection: Selection) -> Iterator[Entry]:
     if not selection.key:
         return log.entries(entity, since=selection.committed_since)
-    entries = log.entries(entity, since=selection.committed_since, mentioning=[selection.key])
-    return (entry for entry in entries if entry.change.key == selection.key)
+    spans = log.spans(entity, selection.key)
+    entries = log.entries(entity, since=selection.committed_since, mentioning={span.key for span in spans})
+    return (entry for entry in entries if any(span.covers(entry.change) for span in spans))
 
 
 def _row(hub: Description, selection: Selection, entry: Entry, request: undo_log.Request | None) -> Row:
@@ -68,6 +70,7 @@ def _row(hub: Description, selection: Selection, entry: Entry, request: undo_log
         "id": entry.id,
         "entity": entry.entity,
         "key": change.key,
+        "other_key": change.other_key,
         "kind": change.kind if movement is None else "count" if movement.is_count else "movement",
         "time": instant(change.time),
         "system": change.system,

@@ -27,6 +27,11 @@ Values = dict[str, Any]
 ALREADY_UNDONE = "already undone"
 COUNTED_SINCE = "counted since"
 FOUND = "found by a backfill"
+KEY_AND_FILTER_CHANGES = {
+    "rename": "a change of key, which only its system can take back",
+    "withdraw": "it left a flow's filter, which only its system can take back",
+    "restore": "it entered a flow's filter, which only its system can take back",
+}
 
 
 class Rules(Struct):
@@ -63,6 +68,10 @@ class Reversal:
         change = entry.change
         self._version = change.version
         if self._merged.erased:
+            return
+        if change.kind in KEY_AND_FILTER_CHANGES:
+            if selected:
+                self._skip("", KEY_AND_FILTER_CHANGES[change.kind])
             return
         if change.old is None or change.new is None:
             self._drop_all(f"changed since by {change.system}")

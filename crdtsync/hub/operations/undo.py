@@ -4,7 +4,7 @@
         print(plan.preview(20))
         undo.execute(store, plan, by="dana", reason="The import had no prices.")
 
-A plan can have millions of steps, so it is kept in a temporary SQLite file, which also sorts the changes by record.
+A plan can have millions of steps, so it is kept in a temporary SQLite file.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from msgspec.structs import asdict, replace
 
 from crdtsync.hub import codec, state
 from crdtsync.hub.logs import queues, undo_log
-from crdtsync.hub.logs.change_log import Change, ChangeLog, Entry
+from crdtsync.hub.logs.change_log import ChangeLog, Entry
 from crdtsync.hub.logs.undo_log import Counts, Request, Skipped, Step
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.operations.description import Description
@@ -33,6 +33,7 @@ from crdtsync.hub.operations.history import field_change
 from crdtsync.hub.operations.reading import chunks, instant, is_key, wait_until
 from crdtsync.hub.operations.reversal import Reversal, Rules
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
+from crdtsync.hub.operations.undo_changes import ChangesByRecord
 from crdtsync.hub.operations.undo_notes import notes_on
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import read_merged
@@ -44,12 +45,9 @@ PART_BYTES = 200_000
 RETENTION_HINT = "`changes` and `changes_bytes_max` in [hub.retention] say how much the change log keeps."
 BLANK_LINE = dict.fromkeys(("entity", "key", "action", "field", "reason"), "") | dict.fromkeys(("old", "new", "amount"))
 SCHEMA = """
-CREATE TABLE changes (key TEXT, id TEXT, committed REAL, selected INTEGER, change BLOB);
-CREATE INDEX by_key ON changes (key);
 CREATE TABLE parts (entity TEXT, steps BLOB);
 CREATE TABLE lines (skipped INTEGER, line TEXT);
 """
-_decode_change = codec.decoder(Change)
 
 
 class Plan:
@@ -59,6 +57,7 @@ class Plan:
         self.selection, self.counts = selection, Counts()
         self.changes = 0  # that are selected
         self.as_of = 0.0  # the commit time of the last of them
+        self.renames: dict[str, str] = {}  # by entity, `ChangeLog.renames` before the log was read
         self._store, self._hub, self._db = store, hub, db
         self._touched: dict[str, set[str]] = {}  # by entity, the fields that the steps change
         self._reasons: Counter[str] = Counter()  # for leaving things alone
@@ -98,11 +97,18 @@ class Plan:
 
     # -- making it
 
-    def add_entity(self, entity: str, entries: Iterator[Entry], as_of: float) -> None:
-        self._collect(entries, as_of)
+    def add_entity(self, entity: str, entries: Iterator[tuple[Entry, bool]], as_of: float) -> None:
+        """`entries` are the changes in order, each with whether it matches the selection."""
+        self.renames[entity] = ChangeLog(self._store).renames(entity)
+        changes = ChangesByRecord(self._db, entity)
+        for entry, matches in entries:
+            selected = matches and entry.committed <= as_of
+            if selected:
+                self.changes, self.as_of = self.changes + 1, max(self.as_of, entry.committed)
+            changes.add(entry, selected)
         packed: list[bytes] = []
         count = 0
-        for step in self._steps(entity):
+        for step in self._steps(entity, changes):
             one = codec.pack(step)
             if packed and (count >= PART_STEPS or len(one) + sum(map(len, packed)) > PART_BYTES):
                 self._add_part(entity, packed)
@@ -111,29 +117,16 @@ class Plan:
             count += max(len(step.movements), 1)
         if packed:
             self._add_part(entity, packed)
-        self._db.execute("DELETE FROM changes")
 
     def _add_part(self, entity: str, packed: list[bytes]) -> None:
         self._db.execute("INSERT INTO parts VALUES (?, ?)", (entity, undo_log.compress_steps(packed)))
 
-    def _collect(self, entries: Iterator[Entry], as_of: float) -> None:
-        """Keep each record's changes from its first selected one on."""
-        db, any_selected = self._db, False
-        for entry in entries:
-            key = entry.change.key
-            selected = entry.committed <= as_of and self.selection.matches(entry)
-            if selected:
-                self.changes, self.as_of, any_selected = self.changes + 1, max(self.as_of, entry.committed), True
-            if selected or (any_selected and db.execute("SELECT 1 FROM changes WHERE key = ?", (key,)).fetchone()):
-                row = (key, entry.id, entry.committed, selected, codec.pack(entry.change))
-                db.execute("INSERT INTO changes VALUES (?, ?, ?, ?, ?)", row)
-
-    def _steps(self, entity: str) -> Iterator[Step]:
+    def _steps(self, entity: str, changes: ChangesByRecord) -> Iterator[Step]:
         rules = Rules(self.selection, Fields(self._hub.entity(entity), None).ledgers, self._backfilled(entity))
-        for keys in chunks(key for (key,) in self._db.execute("SELECT DISTINCT key FROM changes ORDER BY key")):
+        for keys in chunks(changes.keys()):
             for key, row in zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True):
                 merged = read_merged(row)
-                step = self._step(rules, entity, key, merged)
+                step = self._step(rules, entity, key, merged, changes)
                 if step is not None and self._fits_queue(entity, step):
                     self._describe(entity, step, merged)
                     yield from _in_pieces(step)
@@ -145,11 +138,12 @@ class Plan:
                 times[flow.system] = max(times.get(flow.system, 0), row.get("finished") or math.inf)
         return times
 
-    def _step(self, rules: Rules, entity: str, key: str, merged: Merged) -> Step | None:
+    def _step(self, rules: Rules, entity: str, key: str, merged: Merged, changes: ChangesByRecord) -> Step | None:
         reversal = Reversal(rules, key, merged, partial(self._skip, entity, key))
-        query = "SELECT id, committed, selected, change FROM changes WHERE key = ? ORDER BY rowid"
-        for id, committed, selected, change in self._db.execute(query, (key,)):
-            reversal.take(Entry(id, entity, committed, _decode_change(change)), selected)
+        if changes.has_displaced(key):
+            self._skip(entity, key, "", "another record has its key now")
+        for entry, selected in changes.of(key):
+            reversal.take(entry, selected)
 
         def counted_at(name: str) -> float:
             counted = self._store.bucket.map(f"{entity}:{key}").ledger(name).counted_at
@@ -214,23 +208,35 @@ def plan(store: State, selection: Selection, *, as_of: float = math.inf) -> Iter
         db.executescript(SCHEMA)
         made = Plan(store, hub, selection, db)
         for entity in entities:
-            entries = log.entries(entity, since=since, mentioning=[key] if key else ())
-            made.add_entity(entity, (entry for entry in entries if key in ("", entry.change.key)), as_of)
+            made.add_entity(entity, _entries(log, entity, selection, since, key), as_of)
         _check_reach(store, log, entities, selection)  # afterwards, since retention goes on meanwhile
         yield made
 
 
 def _scope(store: State, hub: Description, log: ChangeLog, selection: Selection) -> tuple[list[str], float, str]:
-    """(entities, first commit time, key or "") of the part of the log that has to be read."""
+    """(entities, first commit time, key or "") of the part of the log that has the selected changes."""
     id = selection.change
     if not id or (id.startswith(undo_log.ID_PREFIX) and is_key(id) and undo_log.request(store, id)):
-        return entities_of(hub, selection), selection.committed_since, selection.key
+        return entities_of(hub, selection), selection.committed_since, ""
     entry = log.entry(id)
     if entry is None:
         hint = f"`crdtsync hub history` lists the ids. It may also have expired: {RETENTION_HINT}"
         raise NotFound(f"The change log has no change {id!r:.80}.", hint=hint)
     entities = [entity for entity in entities_of(hub, selection) if entity == entry.entity]
-    return entities, entry.committed, selection.key or entry.change.key
+    return entities, entry.committed, entry.change.key
+
+
+def _entries(log: ChangeLog, entity: str, selection: Selection, since: float, key: str) -> Iterator[tuple[Entry, bool]]:
+    """(change, whether it is selected).  Of one record, it reads only the pages that have a key of that."""
+    spans = log.spans(entity, selection.key) if selection.key else []
+    keys = {span.key for span in spans} | ({key} if key else set())
+    for entry in log.entries(entity, since=since, mentioning=keys):
+        change = entry.change
+        if change.kind == "rename" and change.other_key in keys:
+            keys.add(change.key)
+        if change.kind != "vacate":  # its `rename` stands for both
+            is_wanted = not spans or any(span.covers(change) for span in spans)
+            yield entry, is_wanted and selection.matches(entry)
 
 
 def _check_reach(store: State, log: ChangeLog, entities: list[str], selection: Selection) -> None:
@@ -263,7 +269,8 @@ def execute(
     request = Request(time.time(), by[:200], reason[:2000], made.selection.in_words(), parts)
     store.rows.put(undo_log.REQUESTS + id, request)
     for number, (entity, steps) in enumerate(made.parts()):
-        queues.put(store, queues.MERGE, {"undo": id, "part": number, "entity": entity, "steps": steps}, PART_STEPS)
+        part = {"undo": id, "part": number, "entity": entity, "steps": steps, "renames": made.renames[entity]}
+        queues.put(store, queues.MERGE, part, PART_STEPS)
     store.node.sync()
 
     def is_done() -> bool:

@@ -58,8 +58,9 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     rows = pipeline.state.rows
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
         rows.delete_all([prefix + id for id, row in rows.items(prefix) if (row["entity"], row["key"]) == (entity, key)])
-    pipeline.event_log.erase(f"{entity}:{key}")
-    pipeline.change_log.erase(entity, key)
+    names = [f"{entity}:{each}" for each in pipeline.change_log.erase(entity, key)]  # also from before a rename
+    for name in names:
+        pipeline.event_log.erase(name)
     with pipeline.work() as work:
         record, now = work.record(entity, key), time.time()
         winners = {EXISTS: Winner("forget", now)}
@@ -75,5 +76,6 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
                 link.known, link.pending = {EXISTS: True}, {}  # a system that has not reported the person may have them
                 record.links[route.link_prefix] = link.erased()
                 record.dirty[route.link_prefix] = route.rules
-    pieces.erase(pipeline, f"{entity}:{key}")
+    for name in names:
+        pieces.erase(pipeline, name)
     log.info("Erased a record of %s", entity)

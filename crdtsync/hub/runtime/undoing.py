@@ -19,6 +19,7 @@ from crdtsync.hub.merge.policies import UNDO
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.records.work import Work
 
 SKIPPED_LISTED = 100
@@ -34,6 +35,8 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
     if entity not in pipeline.mergers:
         _give_up(pipeline, id, entity, steps, "its entity is no longer in the hub file", part)
         return
+    if request["renames"] != pipeline.change_log.renames(entity):
+        steps = _surely_unmoved(pipeline, id, entity, steps)
     try:
         _apply(pipeline, id, entity, steps, part)
     except REFUSED:
@@ -43,6 +46,15 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
             except REFUSED as error:
                 _give_up(pipeline, id, entity, [step], f"the store refuses the record ({type(error).__name__})", None)
         _apply(pipeline, id, entity, [], part)
+
+
+def _surely_unmoved(pipeline: Pipeline, id: str, entity: str, steps: list[Step]) -> list[Step]:
+    """Records were renamed after the plan.  So a key whose record has changed may be another record's by now."""
+    rows = pipeline.state.rows.packed(state.merged_prefix(entity), [step.key for step in steps])
+    changed = {step.key for step, row in zip(steps, rows, strict=True) if read_version(row) != step.version}
+    reason = "keys were changed after the plan was made; run the undo again"
+    _give_up(pipeline, id, entity, [step for step in steps if step.key in changed], reason, None)
+    return [step for step in steps if step.key not in changed]
 
 
 def _apply(pipeline: Pipeline, id: str, entity: str, steps: list[Step], part: int | None) -> None:

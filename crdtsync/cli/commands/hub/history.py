@@ -108,7 +108,11 @@ def _history_lines(changes: Iterable[Row]) -> Iterator[Row]:
         head = change | {"record": f"{change['entity']}:{change['key']}"}
         if change["amount"] is not None:
             head["kind"] = f"{change['kind']} {change['amount']:+,}"
-        if not change["fields"]:
+        if change["other_key"]:
+            old, new = change["other_key"], change["key"]
+            old, new = (old, new) if change["kind"] == "rename" else (new, old)
+            yield head | {"kind": "rename", "field": "(key)", "old": _short(old), "new": _short(new)}
+        elif not change["fields"]:
             yield head | {"field": "(values not kept)" if change["fields"] is None else None}
         for field in change["fields"] or ():
             old = None if change["kind"] == "create" else _short(field["old"])

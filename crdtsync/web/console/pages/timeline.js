@@ -3,12 +3,15 @@
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { count, number, timestamp } from "../format.js";
-import { action, badge, card, confirm, correlationLink, notice, pager, toast, value } from "../ui.js";
+import { action, badge, card, confirm, correlationLink, notice, pager, recordLink, toast, value } from "../ui.js";
 
 const PAGE = 20;
 const FIELDS_SHOWN = 12;
 const CHARACTERS_SHOWN = 200;
-const KINDS = { create: "created", update: "edited", delete: "deleted", erase: "erased" };
+const KINDS = {
+  create: "created", update: "edited", delete: "deleted", erase: "erased",
+  rename: "renamed", vacate: "renamed", withdraw: "left the filter", restore: "entered the filter",
+};
 
 // Reading a history scans the change log, so it is repeated only when the record has a new version.
 let cached = { id: null, page: null };
@@ -38,6 +41,7 @@ function entry(change, bucket, mayUndo) {
       badge(amount == null ? (KINDS[kind] ?? kind) : `${kind} ${signed(amount)}`, "")),
     h("div.what",
       fields ? fields.slice(0, FIELDS_SHOWN).map((field) => difference(field, kind)) : kind !== "erase" && h("p.muted", "Its values are not kept."),
+      change.other_key && h("p", kind === "rename" ? "From " : "To ", recordLink(`${change.entity}:${change.other_key}`, bucket)),
       more > 0 && h("p.muted", `And ${count(more, "more field")}.`),
       by && h("p.muted", `By ${by}`, reason && `: ${reason}`),
       h("p.muted.source", change.transaction && `Transaction ${change.transaction} · `,
