@@ -90,6 +90,21 @@ def test_history_lists_a_change_and_undo_asks_and_reverts_it(example):
     assert "1 already undone" in example("undo", change["id"], "--yes").out
 
 
+def test_undo_deletes_a_row_that_was_inserted_but_not_one_that_an_update_made_valid(example):
+    def titles():
+        return example.sql("shop", "SELECT title FROM items WHERE sku LIKE 'U-%' ORDER BY sku")
+
+    example.sql("erp", "INSERT INTO products VALUES ('U-1', 'Old', 'n/a', '')")
+    until(lambda: example.json("dlq", "list"), 10)
+    example.sql("erp", "UPDATE products SET list_price = '1' WHERE sku = 'U-1'")
+    example.sql("erp", "INSERT INTO products VALUES ('U-2', 'New', '1', '')")
+    until(lambda: len(titles()) == 2 and example.json("events", "--record", "U-2"), 10)
+    for key, words in (("U-1", "may have existed before"), ("U-2", "1 record DELETED")):
+        assert words in example("undo", example.json("history", key)[0]["id"], "--yes").out
+    until(lambda: titles() == [("Old",)], 10)
+    example("dlq", "drop", "--all", "--yes")
+
+
 def test_text_from_a_system_stays_text_in_every_form(example):
     key = "=cmd()\x1b[2J\n"
     example.sql("erp", "INSERT INTO products VALUES (?, 'Bad', 'n/a', '')", key)

@@ -256,9 +256,11 @@ def test_only_records_that_the_system_has_just_created_are_deleted(world, system
         systems["erp"].put(key, price=5)
     w = world()
     w.settle()
-    for key in ("new", "edited", "brief", "found"):
-        w.erp.put(key, price=0)
-    w.put("erp", "late", price=0)
+    for key in ("new", "edited", "brief", "late"):
+        w.erp.records["", key] = {"id": key, "price": 0}
+        w.erp.emit(Event("", {"id": key, "price": 0}, type="insert"))
+    w.erp.put("found", price=0)
+    w.put("erp", "first seen in an update", price=0)
     w.shop.put("edited", price=1)
     for key in ("brief", "gone", "reloaded"):
         w.erp.delete(key)
@@ -268,6 +270,7 @@ def test_only_records_that_the_system_has_just_created_are_deleted(world, system
     outcome = w.undo(lambda: w.put("shop", "late", price=2), system="erp", since=since)
     assert (outcome["deleted"], left_alone(outcome)) == (1, [("late", "", "changed after the plan was made")])
     expected = {"found": 5, "gone": 5, "reloaded": 5, "new": None, "edited": 1, "brief": None, "late": 2}
+    expected["first seen in an update"] = 0
     assert {key: w.everywhere(key, "price") for key in expected} == expected
 
 

@@ -33,6 +33,11 @@ class Entry(Struct, array_like=True, gc=False):
     payload: bytes | str | None  # the packed data; sealed if the system has personal data; None if it is not kept
 
 
+def logged_at(key: str) -> float:
+    """When the page with this key was written."""
+    return (END_OF_TIME - int(key.removeprefix(state.EVENTS)[:13], 16)) / 1e6
+
+
 class EventLog:
     def __init__(self, store: State, ids_kept: float = 2 * DAY) -> None:
         self._logs, self._days = store.logs, math.ceil(ids_kept / DAY)

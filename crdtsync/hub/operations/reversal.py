@@ -4,19 +4,19 @@
   back only that far, and if something else has changed it last, it is left alone.
 - A movement or a count gets an opposite movement, unless a later count has superseded it or it has one already.
 - A deleted record is restored, unless it was created again.  A created one is deleted, unless something else has
-  changed it since, or the hub only found it in a system that had it before.
+  changed it since, or its system may have had it before the hub saw it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub import state
-from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, TICK
+from crdtsync.hub.links.edit import INITIAL, TICK
 from crdtsync.hub.logs.change_log import Entry, Movement
 from crdtsync.hub.logs.undo_log import FieldStep, MovementStep, Step
 from crdtsync.hub.merge.policies import UNDO
@@ -39,7 +39,7 @@ class Rules(Struct):
 
     selection: Selection
     ledgers: frozenset[str]
-    backfilled: Mapping[str, float]  # by system, when its backfill finished
+    was_inserted: Callable[[Entry], bool]  # whether a creation is known to be that of a new row
 
 
 class _FieldChange(Struct):
@@ -123,16 +123,10 @@ class Reversal:
                 elif old != new and type(old) is int and type(new) is int:
                     counted_at = max(entry.committed, entry.change.time)
                     self._movements[entry.id, name] = MovementStep(entry.id, name, old - new, counted_at)
-        elif self._was_found(entry):
-            self._skip("", FOUND)
-        else:
+        elif self._rules.was_inserted(entry):
             self._created = True
-
-    def _was_found(self, creation: Entry) -> bool:
-        """Whether a record is older than its creation in the log, because a backfill has brought it."""
-        if self._merged.deleted_at == NEVER:
-            return self._merged.time_of(EXISTS) <= INITIAL
-        return creation.committed <= self._rules.backfilled.get(creation.change.system, 0)
+        else:
+            self._skip("", "it may have existed before, so it is not deleted")
 
     def _take_deletion(self, values: Values) -> None:
         if not self._created:

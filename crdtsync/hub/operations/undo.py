@@ -34,6 +34,7 @@ from crdtsync.hub.operations.reading import chunks, instant, is_key, wait_until
 from crdtsync.hub.operations.reversal import Reversal, Rules
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
 from crdtsync.hub.operations.undo_changes import ChangesByRecord
+from crdtsync.hub.operations.undo_inserts import Inserts
 from crdtsync.hub.operations.undo_notes import notes_on
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import read_merged
@@ -59,6 +60,7 @@ class Plan:
         self.as_of = 0.0  # the commit time of the last of them
         self.renames: dict[str, str] = {}  # by entity, `ChangeLog.renames` before the log was read
         self._store, self._hub, self._db = store, hub, db
+        self._inserts = Inserts(store, db, selection.committed_since)
         self._touched: dict[str, set[str]] = {}  # by entity, the fields that the steps change
         self._reasons: Counter[str] = Counter()  # for leaving things alone
 
@@ -122,7 +124,7 @@ class Plan:
         self._db.execute("INSERT INTO parts VALUES (?, ?)", (entity, undo_log.compress_steps(packed)))
 
     def _steps(self, entity: str, changes: ChangesByRecord) -> Iterator[Step]:
-        rules = Rules(self.selection, Fields(self._hub.entity(entity), None).ledgers, self._backfilled(entity))
+        rules = Rules(self.selection, Fields(self._hub.entity(entity), None).ledgers, self._inserts.has)
         for keys in chunks(changes.keys()):
             for key, row in zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True):
                 merged = read_merged(row)
@@ -130,13 +132,6 @@ class Plan:
                 if step is not None and self._fits_queue(entity, step):
                     self._describe(entity, step, merged)
                     yield from _in_pieces(step)
-
-    def _backfilled(self, entity: str) -> dict[str, float]:
-        times: dict[str, float] = {}
-        for flow in self._hub.readers(entity):
-            if (row := self._store.rows.get(state.BACKFILLS + flow.name)) is not None:
-                times[flow.system] = max(times.get(flow.system, 0), row.get("finished") or math.inf)
-        return times
 
     def _step(self, rules: Rules, entity: str, key: str, merged: Merged, changes: ChangesByRecord) -> Step | None:
         reversal = Reversal(rules, key, merged, partial(self._skip, entity, key))

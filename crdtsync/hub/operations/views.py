@@ -11,7 +11,7 @@ from crdtsync.hub import codec, state
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import metrics, queues
 from crdtsync.hub.logs.dead_letters import delivery_id
-from crdtsync.hub.logs.event_log import END_OF_TIME, EventLog
+from crdtsync.hub.logs.event_log import EventLog, logged_at
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
@@ -37,7 +37,7 @@ def source_events(
 ) -> Iterator[Row]:  # fmt: skip
     """Received events, newest first.  `record` is `entity:key`, or a key of any entity."""
     for key, source, received, entries in EventLog(store).pages():
-        logged = (END_OF_TIME - int(key.removeprefix(state.EVENTS)[:13], 16)) / 1e6
+        logged = logged_at(key)
         if logged < since:
             return
         for entry in reversed(entries) if system in ("", source) and logged <= until else ():
