@@ -50,6 +50,20 @@ def test_generated_columns_come_with_each_change(db, identity):
     assert stream.take(1)[0].data["gross"] == 60
 
 
+def test_publishing_a_generated_column_of_the_identity_never_breaks_the_application(db):
+    """Version 18 refuses to update such a table unless the column is published."""
+    db.run(f"{GROSS}, REPLICA IDENTITY FULL; CREATE PUBLICATION crdtsync_erp; INSERT INTO products VALUES ('A')")
+    fixes = [problem.message.rpartition("Run: ")[2] for problem in db.connector().check() if not problem.warning]
+    for fix in fixes:
+        with pytest.raises(Unavailable, match="generated column 'gross'"):
+            db.stream()
+        db.run("UPDATE products SET price = 1")
+        db.run(fix)
+    stream = db.stream()
+    db.run("UPDATE products SET price = 2")
+    assert stream.take(1)[0].data["gross"] == 4
+
+
 def test_a_generated_column_is_not_read_before_its_commit_is_visible(db):
     """Waiting for a standby that does not exist holds a commit that has been streamed."""
     db.run(f"{GROSS}; INSERT INTO products (sku, price) VALUES ('A', 1)")

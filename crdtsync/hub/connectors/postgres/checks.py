@@ -79,6 +79,8 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
             yield from _identity(db, flow, table) if flow.inbound else ()
         if flow.inbound:
             published[table.oid] = table
+            if obstacle := publication.generated_obstacle(table):
+                yield Problem(obstacle, flow, "resource")
     yield from _publication(db, publication, list(published.values()))
 
 
@@ -113,7 +115,9 @@ def _publication(db: Database, publication: Publication, tables: Sequence[Relati
         yield Problem(omission, key="publication")
     missing = [table for table in tables if publication.membership(table) is None]
     if not all(db.one(MAY_PUBLISH, publication.name, table.oid) for table in missing):
-        safe = [table for table in missing if not any(obstacles(db, table, ()))]
+        safe = [
+            table for table in missing if not any([*obstacles(db, table, ()), publication.generated_obstacle(table)])
+        ]
         steps = [*([] if publication.exists() else [publication.create_sql]), *map(publication.add_sql, safe)]
         advice = f"As their owner, run: {' '.join(steps)}" if safe else "Fix their replica identity, and check again."
         yield Problem(f"The role cannot publish the tables. {advice}", key="publication")

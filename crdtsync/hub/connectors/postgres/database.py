@@ -28,7 +28,7 @@ CONNECTION_DEFAULTS = {
 }
 # The parsers in `values` depend on these formats.
 SESSION = """
-    SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = UTC; SET extra_float_digits = 3;
+    SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = UTC; SET extra_float_digits = 3; SET jit = off;
     SET bytea_output = hex; SET standard_conforming_strings = on; SET default_transaction_isolation = 'read committed';
     SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'
 """
@@ -161,8 +161,9 @@ def tree_sql(oid: str) -> str:
     return f"""
         WITH RECURSIVE tree (oid, joined) AS (
             SELECT {oid}, '' UNION ALL
-            SELECT inhrelid, i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = tree.oid
-            WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
+            SELECT part.* FROM tree, LATERAL (
+                SELECT inhrelid, i.xmin::text FROM pg_inherits i JOIN pg_class ON oid = inhrelid
+                WHERE inhparent = tree.oid AND relispartition OFFSET 0) part)
         SELECT * FROM tree"""
 
 

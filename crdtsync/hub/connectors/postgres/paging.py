@@ -14,7 +14,7 @@ TEXTS = ("text", "bytea", "character", "character varying")  # `octet_length` do
 
 
 def size_sql(table: Relation, names: Iterable[str]) -> str:
-    """About the bytes in some columns of a row `t`.  It does not read the values that are stored out of line."""
+    """About the bytes in some columns of a row `t`, up to a page's.  It reads no value that is stored out of line."""
     terms = ["0::int8"]
     for name in names:
         column, value = table.columns[name], f"t.{quote(name)}"
@@ -23,7 +23,7 @@ def size_sql(table: Relation, names: Iterable[str]) -> str:
         elif column.unbounded:
             factor = f"CASE WHEN pg_column_compression({value}) IS NULL THEN 1 ELSE {COMPRESSION} END"
             terms.append(f"coalesce(pg_column_size({value})::int8 * {factor}, 0)")
-    return " + ".join(terms)
+    return f"least({' + '.join(terms)}, {PAGE_BYTES})::int4"  # a sum of int8 would be a slow numeric
 
 
 def aliases(count: int) -> str:
@@ -40,14 +40,9 @@ def page_sql(values: Sequence[str], size: str, rest: str, order: str, limit: int
     return f"({select}) page ({aliases(len(values))}, size, through)"
 
 
-def fits_sql() -> str:
-    """The condition for the rows of `page_sql` that fit into a page."""
-    return f"through - size < {PAGE_BYTES}"
-
-
 def read_page(db: Database, columns: str, page: str, limit: int) -> tuple[list[Any], bool]:
     """Some columns, as text, of the rows of `page_sql` that fit.  Also whether the page is full, so more may follow."""
-    rows = db.texts(f"SELECT {columns}, through FROM {page} WHERE {fits_sql()}")
+    rows = db.texts(f"SELECT {columns}, through FROM {page} WHERE through - size < {PAGE_BYTES}")
     return [row[:-1] for row in rows], len(rows) == limit or bool(rows and int(rows[-1][-1]) >= PAGE_BYTES)
 
 

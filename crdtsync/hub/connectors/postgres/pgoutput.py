@@ -19,7 +19,7 @@ from crdtsync.hub import compiled
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.position import Commit
-from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_BITS, NUMBER_MAX, Source, version_at
+from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_MAX, Source, lsn_of, version_at
 from crdtsync.hub.packed import PackedEvent
 
 EPOCH = 946_684_800  # PostgreSQL counts microseconds from 2000
@@ -160,7 +160,7 @@ class Decoder:
         transaction = self._transaction
         if not transaction.id:
             return None
-        lsn = (int(transaction.version_max) >> NUMBER_BITS) - self._offset
+        lsn = lsn_of(transaction.version_max, self._offset)
         return Commit(lsn, int(transaction.id), round((transaction.time - EPOCH) * 1e6))
 
     def restart(self, codec: str) -> None:

@@ -36,7 +36,7 @@ class Position(Struct):
     offset: int = 0  # added to LSNs, so that versions keep rising after a restore
     server: Server | None = None
     last: Commit | None = None
-    scanned: int = 0  # where the log ended when tables last had to be read in full
+    read_until: int = 0  # a server with the log before it has all that the hub has read.  Idle streams go far beyond it
     restores: int = 0  # how many the hub has seen
     shapes: bytes = b""  # see `shapes`.  Packed once, because every page stores its position
     blocked: dict[str, GapKind] = {}  # by flow, the gap to report once it can be read again
@@ -59,8 +59,3 @@ class Position(Struct):
     @property
     def server_lsn(self) -> int:
         return self.lsn - self.offset
-
-    @property
-    def read_until(self) -> int:
-        """A server with the log before this LSN has all that the hub has read.  Idle streams go far beyond it."""
-        return max(self.last.lsn + 1, self.scanned) if self.last else self.server_lsn

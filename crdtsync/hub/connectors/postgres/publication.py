@@ -20,6 +20,7 @@ from crdtsync.hub.spec import Flow
 T = TypeVar("T")
 
 SLOT_ATTEMPTS = 20  # the server takes a moment to release the slot of a closed connection
+PUBLISH_GENERATED = "publish_generated_columns = stored"
 MEMBERSHIP = """
     SELECT coalesce(r.oid, %s::oid) FROM pg_publication p
     LEFT JOIN pg_publication_rel r ON prpubid = p.oid AND prrelid = %s::oid
@@ -77,7 +78,12 @@ class Publication:
 
     @property
     def create_sql(self) -> str:
-        return f"CREATE PUBLICATION {sql.quote(self.name)} WITH (publish_via_partition_root = true);"
+        generated = f", {PUBLISH_GENERATED}" if self._can_publish_generated else ""
+        return f"CREATE PUBLICATION {sql.quote(self.name)} WITH (publish_via_partition_root = true{generated});"
+
+    @property
+    def _can_publish_generated(self) -> bool:
+        return bool(self.db.connection.server_version >= 18_0000)
 
     def add_sql(self, table: Relation) -> str:
         return f"ALTER PUBLICATION {sql.quote(self.name)} ADD TABLE {table.rows};"
@@ -113,6 +119,25 @@ class Publication:
                 )
         return ""
 
+    def generated_obstacle(self, table: Relation) -> str:
+        """From version 18, a generated column in the replica identity has to be published.  Says so if it is not."""
+        names = [name for name in table.identity if table.columns[name].generated]
+        if not (names and self._can_publish_generated):
+            return ""
+        virtual = (
+            "SELECT attname FROM pg_attribute WHERE attrelid = %s::oid AND attname = ANY (%s) AND attgenerated = 'v'"
+        )
+        if name := self.db.one(virtual, table.oid, names):
+            remedy = "Give the table a primary key, and REPLICA IDENTITY DEFAULT."
+        elif self.db.one("SELECT pubgencols != 's' FROM pg_publication WHERE pubname = %s", self.name):
+            remedy = f"Run: ALTER PUBLICATION {sql.quote(self.name)} SET ({PUBLISH_GENERATED});"
+        else:
+            return ""
+        return (
+            f"The replica identity of {table.name} has the generated column {name or names[0]!r}, which the publication "
+            f"leaves out. Publishing the table would make every UPDATE and DELETE on it fail. {remedy}"
+        )
+
     def has_truncate(self) -> bool:
         return bool(self.db.one("SELECT pubtruncate FROM pg_publication WHERE pubname = %s", self.name))
 
@@ -143,6 +168,8 @@ class Publication:
     def _readable_table(self, flow: Flow) -> Relation:
         table = self.db.table(flow.resource)
         for obstacle in obstacles(self.db, table, sql.key_columns(flow)):
+            raise Unavailable(obstacle)
+        if obstacle := self.generated_obstacle(table):
             raise Unavailable(obstacle)
         sql.require_columns(flow, table.columns)
         return table

@@ -23,6 +23,7 @@ from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
 from crdtsync.hub.connectors.postgres.position import Commit, Position
 from crdtsync.hub.connectors.postgres.progress import Progress
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.rows import lsn_of
 from crdtsync.hub.connectors.postgres.watch import Watch
 from crdtsync.hub.connectors.sql import quote
 
@@ -66,10 +67,10 @@ class Replication:
         lsn = max(self.publication.open_slot(), resumption.lsn)
         if resumption.parted:
             position.offset = max(position.offset, position.lsn + OFFSET_MARGIN - lsn)
+        if resumption.gap or before is None or not position.tables.keys() <= resources:  # tables are read in full
+            position.read_until = self.db.lsn()
         if resumption.gap or position.last is None:
             position.last = Commit(lsn - 1, 0, position.last.microseconds if position.last else 0)
-        if resumption.gap or not position.tables.keys() <= resources:
-            position.scanned = self.db.lsn()
         position.lsn, position.server = lsn + position.offset, server
         if resumption.gap and resumption.gap.kind == "restored":
             position.restores += 1
@@ -175,11 +176,13 @@ class Replication:
         decoder, position = self.decoder, self.position
         events, moved, gaps = decoder.events, decoder.moved, list({repr(gap): gap for gap in decoder.gaps}.values())
         decoder.events, decoder.moved, decoder.gaps = [], [], []
+        if events:
+            position.read_until = max(position.read_until, lsn_of(events[-1].version, position.offset) + 1)
         for piece in complete(self.db, decoder.sources, events, moved):
             yield Page(piece, backlog=Backlog(max(self.progress.end - position.server_lsn, 1), "bytes"))
         position.lsn, position.last = decoder.lsn + position.offset, decoder.last_commit or position.last
         if gaps:
-            position.scanned = max(position.scanned, self.progress.end)
+            position.read_until = max(position.read_until, self.progress.end)
         yield Page(
             events,
             position.dump(),

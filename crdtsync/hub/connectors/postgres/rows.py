@@ -31,6 +31,10 @@ def version_at(lsn: int, offset: int) -> int:
     return (lsn + offset) << NUMBER_BITS
 
 
+def lsn_of(version: Any, offset: int) -> int:
+    return (int(version) >> NUMBER_BITS) - offset
+
+
 def _needs_whole_rows(flow: Flow) -> bool:
     """Whether an UPDATE may be the first that the hub takes of a record, or a value may depend on several columns."""
     computes = any(len(sql.columns_in([path])) > 1 for path in flow.map.values())

@@ -16,17 +16,20 @@ from crdtsync.hub.connector import Gap
 from crdtsync.hub.connectors.postgres.database import Database, Relation, tree_sql
 from crdtsync.hub.connectors.postgres.rows import Source
 
+# The parameter is in a subquery, or the server would plan the query again for each value.
 CATALOG = f"""
     SELECT json_agg(json_build_array(c.oid::int8,
-        (SELECT json_agg(json_build_array(oid::int8, joined, relfilenode::int8) ORDER BY oid)
-            FROM ({tree_sql("c.oid")}) tree JOIN pg_class USING (oid)),
+        (SELECT json_agg(json_build_array(
+                oid::int8, joined, (SELECT relfilenode::int8 FROM pg_class WHERE oid = tree.oid)) ORDER BY oid)
+            FROM ({tree_sql("c.oid")}) tree),
         (SELECT coalesce(json_agg(json_build_array(attnum, attname, atttypid::int8, a.xmin::text,
-                (SELECT string_agg(enumlabel, ',' ORDER BY e.oid) FROM pg_type t JOIN pg_enum e
-                    ON enumtypid IN (t.oid, typelem, typbasetype) WHERE t.oid = atttypid)) ORDER BY attnum), '[]')
+                (SELECT string_agg(enumlabel, ',' ORDER BY oid) FROM pg_enum WHERE enumtypid = (
+                    SELECT coalesce(nullif(typelem, 0), nullif(typbasetype, 0), oid) FROM pg_type WHERE oid = atttypid))
+            ) ORDER BY attnum), '[]')
             FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0),
         ARRAY(SELECT oid::int8 FROM pg_publication_rel WHERE prrelid = c.oid ORDER BY 1),
         nspname, relname) ORDER BY c.oid)::text
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ($1::oid[])
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ((SELECT $1::oid[])::oid[])
 """
 
 

@@ -6,6 +6,8 @@ import zlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from psycopg2 import errors
+
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import paging
@@ -63,7 +65,7 @@ class Snapshot:
         while is_full:
             if not self._source.outbox:
                 self._advance_horizon()
-            rows, is_full = paging.read_page(db, self._columns, self._page(last, None, PAGE_ROWS), PAGE_ROWS)
+            rows, is_full = paging.read_page(db, self._columns, self._page(last, None), PAGE_ROWS)
             if not is_full:
                 self._require_all_rows()
             last = self._key(rows[-1]) if rows else last
@@ -77,22 +79,27 @@ class Snapshot:
         if not self._horizon.safe:
             for _ in self._await_horizon():
                 pass
-        if known and self._checksum_between(first, last) == known:
+        if known and self._has_checksum(first, last, known):
             found = Range(until, known, None)
         else:
             found = self._read_between(first, last)
         self._require_all_rows()
         return found
 
-    def _checksum_between(self, first: Key | None, last: Key | None) -> str:
-        """A known checksum is that of at most a page, so a larger range need not be read to its end."""
-        total = f"coalesce(sum({self._hash}) FILTER (WHERE {paging.fits_sql()}), 0)"
-        ((count, hashes),) = self._db.query(f"SELECT count(*), {total} FROM {self._page(first, last, PAGE_ROWS + 1)}")
-        return self._checksum(count, int(hashes))
+    def _has_checksum(self, first: Key | None, last: Key | None, known: str) -> bool:
+        """One row more than the checksum is of shows a difference, however much the range has grown."""
+        limit = int(known.partition("-")[0]) + 1
+        select = f"SELECT {', '.join(self._values)} FROM {self._between(first, last)} ORDER BY {self._order_sql}"
+        rows = f"({select} LIMIT {limit}) page ({self._columns})"
+        try:
+            ((count, hashes),) = self._db.query(f"SELECT count(*), coalesce(sum({self._hash}), 0) FROM {rows}")
+        except errors.QueryCanceled:  # the rows may have become huge, and reading them splits the range
+            return False
+        return self._checksum(count, int(hashes)) == known
 
     def _read_between(self, first: Key | None, last: Key | None) -> Range:
         self._advance_horizon()
-        page = self._page(first, last, PAGE_ROWS)
+        page = self._page(first, last)
         rows, is_full = paging.read_page(self._db, f"{self._columns}, {self._hash}", page, PAGE_ROWS)
         end = self._key(rows[-1]) if is_full else last
         checksum = self._checksum(len(rows), sum(int(row[-1]) for row in rows))
@@ -102,7 +109,7 @@ class Snapshot:
         return zlib.crc32(ascii([(name, self.table.columns[name].type) for name in names]).encode())
 
     def _checksum(self, count: int, hashes: int) -> str:
-        return f"{self._layout(self._names):x}-{count}-{hashes % 2**64:x}"
+        return f"{count}-{self._layout(self._names):x}-{hashes % 2**64:x}"
 
     def _key_in(self, position: Any) -> Key | None:
         layout, key = position or (self._layout(self._order), None)
@@ -113,13 +120,16 @@ class Snapshot:
     def _key(self, row: Sequence[str]) -> Key:
         return {name: self._db.storable(row[self._names.index(name)]) for name in self._order}
 
-    def _page(self, after: Key | None, until: Key | None, limit: int) -> str:
+    def _page(self, after: Key | None, until: Key | None) -> str:
+        return paging.page_sql(self._values, self._size, self._between(after, until), self._order_sql, PAGE_ROWS)
+
+    def _between(self, after: Key | None, until: Key | None) -> str:
         rows = self._rows
         for operator, key in ((">", after), ("<=", until)):
             if key:
                 values = ", ".join(self._db.text_literal(key[name]) for name in self._order)
                 rows += f" AND ({self._order_sql}) {operator} ({values})"
-        return paging.page_sql(self._values, self._size, rows, self._order_sql, limit)
+        return rows
 
     def _await_horizon(self) -> Iterator[None]:
         if self._offset is not None:
