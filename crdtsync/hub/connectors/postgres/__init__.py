@@ -40,7 +40,7 @@ from crdtsync.hub.connectors.postgres import checks
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.epoch import Epochs
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
-from crdtsync.hub.connectors.postgres.position import Position
+from crdtsync.hub.connectors.postgres.position import Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.renames import Renamer
 from crdtsync.hub.connectors.postgres.replication import Replication
@@ -68,7 +68,7 @@ class Postgres(Connector):
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
         self._epochs = Epochs(self.db)
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
-        self._offset: int | None = None  # it holds for as long as the connection does
+        self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
 
     @classmethod
     def renames(cls, flow: Flow) -> bool:
@@ -112,7 +112,7 @@ class Postgres(Connector):
 
     def close(self) -> None:
         self.db.close()
-        self._passes, self._offset = {}, None
+        self._passes, self._recognised = {}, set()
 
     def _json_nulls(self, resource: str, columns: list[str]) -> list[str]:
         readers = [flow for flow in self.publication.flows if flow.resource == resource]
@@ -125,18 +125,17 @@ class Postgres(Connector):
         if not any(reader.resource == flow.resource for reader in self.publication.flows):
             return None
         deadline = time.monotonic() + RECOGNITION_SECONDS
-        while self._offset is None:
+        while True:
             stored, setting = self.stream_position(), self.settings.lsn_offset
             if not stored:
                 return int(setting)
             position = Position.load(stored, setting)
-            if is_recognised(self.db, self.publication, position):
-                self._offset = position.offset
-            elif time.monotonic() < deadline:
-                time.sleep(RECOGNITION_SECONDS / 8)
-            else:
+            if position.server in self._recognised or is_recognised(self.db, self.publication, position):
+                self._recognised.add(position.server)
+                return position.offset
+            if time.monotonic() >= deadline:
                 raise Unavailable(
                     f"The server may have been restored or replaced. The table {flow.resource} waits until the hub has "
                     f"read its log: see that the hub runs, and that no inbound flow of {self.system.name} is paused."
                 )
-        return self._offset
+            time.sleep(RECOGNITION_SECONDS / 8)

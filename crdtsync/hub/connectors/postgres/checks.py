@@ -118,7 +118,7 @@ def _publication(db: Database, publication: Publication, tables: Sequence[Relati
         safe = [
             table for table in missing if not any([*obstacles(db, table, ()), publication.generated_obstacle(table)])
         ]
-        steps = [*([] if publication.exists() else [publication.create_sql]), *map(publication.add_sql, safe)]
+        steps = [*([] if publication.oid() else [publication.create_sql]), *map(publication.add_sql, safe)]
         advice = f"As their owner, run: {' '.join(steps)}" if safe else "Fix their replica identity, and check again."
         yield Problem(f"The role cannot publish the tables. {advice}", key="publication")
 

@@ -85,7 +85,9 @@ def _fill(db: Database, source: Source, events: list[Event]) -> int:
         rows, is_full = paging.read_page(db, paging.aliases(len(columns)), page, len(events))
     except (errors.UndefinedTable, errors.UndefinedColumn, psycopg2.DataError):
         return len(events)  # a migration has changed the table since, which is reported as a gap
-    parsers = [(name, table.columns[name].parser) for name in names]
+    except errors.InsufficientPrivilege:
+        return len(events)  # the other tables go on, and the scans of this one report it
+    parsers = [(name, parser) for name, parser in table.parsers if name in names]
     for number, *texts in rows:
         event = events[int(number)]
         event.data = values.parse_row(parsers, texts) | event.data

@@ -38,6 +38,7 @@ class Position(Struct):
     last: Commit | None = None
     read_until: int = 0  # a server with the log before it has all that the hub has read.  Idle streams go far beyond it
     restores: int = 0  # how many the hub has seen
+    publication: int = 0  # its OID
     shapes: bytes = b""  # see `shapes`.  Packed once, because every page stores its position
     blocked: dict[str, GapKind] = {}  # by flow, the gap to report once it can be read again
 

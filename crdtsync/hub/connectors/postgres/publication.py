@@ -99,8 +99,9 @@ class Publication:
             f"the hub make a new slot and read the tables again. For that, run: {self.drop_slot_sql}"
         )
 
-    def exists(self) -> bool:
-        return bool(self.db.one("SELECT true FROM pg_publication WHERE pubname = %s", self.name))
+    def oid(self) -> int:
+        """0 if it does not exist."""
+        return int(self.db.one("SELECT oid FROM pg_publication WHERE pubname = %s", self.name) or 0)
 
     def membership(self, table: Relation) -> int | None:
         """A number that changes whenever the table joins the publication; None if it is not published."""
@@ -134,8 +135,8 @@ class Publication:
         else:
             return ""
         return (
-            f"The replica identity of {table.name} has the generated column {name or names[0]!r}, which the publication "
-            f"leaves out. Publishing the table would make every UPDATE and DELETE on it fail. {remedy}"
+            f"The replica identity of {table.name} has the generated column {name or names[0]!r}, which is not "
+            f"published. Publishing the table would make every UPDATE and DELETE on it fail. {remedy}"
         )
 
     def has_truncate(self) -> bool:
@@ -177,12 +178,16 @@ class Publication:
     def _prepare(self, tables: Sequence[Relation]) -> None:
         if omission := self.omissions(tables):
             raise Unavailable(omission)
-        if not self.exists():
-            if self.slot_state():  # it cannot decode what was logged while there was no publication
-                if self.db.settings.slot:  # it may be somebody else's
-                    raise Unavailable(self.slot_too_old)
-                self.db.query(self.drop_slot_sql)
+        if not self.oid():
+            if self.slot_state():
+                self.drop_old_slot()
             self.db.query(self.create_sql)
+
+    def drop_old_slot(self) -> None:
+        """A slot cannot decode what was logged while there was no publication."""
+        if self.db.settings.slot:  # it may be somebody else's
+            raise Unavailable(self.slot_too_old)
+        self.with_slot(lambda: self.db.query(self.drop_slot_sql))
 
     def _add(self, table: Relation) -> int | None:
         self.db.query(self.add_sql(table))

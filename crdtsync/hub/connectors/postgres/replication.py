@@ -73,7 +73,6 @@ class Replication:
             position.last = Commit(lsn - 1, 0, position.last.microseconds if position.last else 0)
         position.lsn, position.server = lsn + position.offset, server
         if resumption.gap and resumption.gap.kind == "restored":
-            position.restores += 1
             self._without_loss = resumption.gap if lsn == resumption.lsn and not gaps else None
             self.watch.note_restore()
             return [resumption.gap]
@@ -158,7 +157,9 @@ class Replication:
         try:
             return read_page(self.cursor.read_message, waits, decoder, self.confirmed, stored, limits)
         except errors.UndefinedObject:
-            raise Unavailable(self.publication.slot_too_old) from None
+            self.close()
+            self.publication.drop_old_slot()
+            raise Unavailable("The publication was missing for a while, so the hub replaces its slot.") from None
 
     def _note_keepalive(self) -> None:
         """Advance past log that has nothing for the hub, which the slot would otherwise retain."""

@@ -67,6 +67,7 @@ class Entry(Struct, array_like=True):
 class Shape(Struct, array_like=True):
     """Digests of an `Entry`, small enough to be stored with every position."""
 
+    oid: int
     columns: list[int]  # by their number
     altered: int
     newest: int  # the highest OID among the parts.  The next two leave out later ones, which are often still empty
@@ -101,6 +102,7 @@ def shape_of(entry: Entry, newest: int | None = None) -> Shape:
     newest = newest or entry.parts[-1].oid
     parts = [part for part in entry.parts if part.oid <= newest]
     return Shape(
+        entry.oid,
         [attribute.digest for attribute in entry.attributes],
         _digest([attribute.altered for attribute in entry.attributes]),
         newest,

@@ -36,10 +36,16 @@ class Watch:
         self._catalog, self._publish_at = self._read_catalog(), time.monotonic() + PUBLISH_SECONDS
         if any(self._is_outdated(source) for source in sources):  # a migration came between the two queries
             return self.look(thoroughly=True)
-        return [*self._note_blocked(), *self._note_tables(memberships)]
+        is_loaded = self._note_publication()
+        gaps = [*self._note_blocked(), *self._note_tables(memberships)]
+        if is_loaded:
+            self.note_restore()
+            return [Gap("The publication and its tables were created again, as by loading a dump.", "restored")]
+        return gaps
 
     def note_restore(self) -> None:
         """The tables that cannot be read yet, as while a dump is being loaded, have been restored too."""
+        self._position.restores += 1
         self._position.blocked = dict.fromkeys(self._position.blocked, "restored")
 
     def _read_catalog(self) -> dict[int, shapes.Entry]:
@@ -50,6 +56,14 @@ class Watch:
         if entry is None or (entry.schema, entry.name) != (table.schema, table.name):
             return True
         return [each.name for each in entry.attributes if each.type] != list(table.columns)
+
+    def _note_publication(self) -> bool:
+        """Whether it was replaced together with a table, which no ordinary migration does."""
+        position, before = self._position, self._position.publication
+        position.publication, earlier = self._publication.oid(), shapes.unpack(position.shapes)
+        if before in (0, position.publication):
+            return False
+        return any(each.resource in earlier and earlier[each.resource].oid != each.table.oid for each in self.sources)
 
     def _note_blocked(self) -> list[Gap]:
         before = self._position.blocked

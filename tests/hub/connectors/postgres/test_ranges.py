@@ -1,15 +1,12 @@
 """What verification needs of the PostgreSQL connector: ranges with checksums, bounded pages, backlogs and epochs."""
 
-# ruff: noqa: F811
-
 import time
 
 import pytest
 
 from crdtsync.hub import codec
 from crdtsync.hub.connector import Unavailable
-from tests.hub.connectors.test_postgres import AS_HISTORY, HISTORY, LONG_TEXT, db, put  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.connectors.test_postgres import AS_HISTORY, HISTORY, LONG_TEXT, put
 
 pytest.importorskip("psycopg2")
 

@@ -1,13 +1,10 @@
 """The PostgreSQL stream reports what changes rows without events, and one flow's fault does not stop the others."""
 
-# ruff: noqa: F811
-
 import time
 
 import pytest
 
-from tests.hub.connectors.test_postgres import AS_OUTBOX, OUTBOX, PRODUCTS, db  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.connectors.test_postgres import AS_OUTBOX, OUTBOX, PRODUCTS
 
 pytest.importorskip("psycopg2")
 

@@ -1,7 +1,5 @@
 """Values that PostgreSQL's stream leaves out, or cannot send as they are."""
 
-# ruff: noqa: F811
-
 import sqlite3
 import threading
 from contextlib import closing
@@ -10,9 +8,9 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.json_null import JSON_NULL
-from tests.hub.connectors.test_postgres import LONG_TEXT, PRODUCTS, Database, db, hub_file, put  # noqa: F401
+from tests.hub.connectors.test_postgres import LONG_TEXT, PRODUCTS, Database, hub_file, put
 from tests.hub.contract import SECONDS
-from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 from tests.system.integration.waiting import until
 
 pytest.importorskip("psycopg2")
@@ -64,9 +62,10 @@ def test_publishing_a_generated_column_of_the_identity_never_breaks_the_applicat
     assert stream.take(1)[0].data["gross"] == 4
 
 
+@pytest.mark.long
 def test_a_generated_column_is_not_read_before_its_commit_is_visible(db):
     """Waiting for a standby that does not exist holds a commit that has been streamed."""
-    db.run(f"{GROSS}; INSERT INTO products (sku, price) VALUES ('A', 1)")
+    db.run(f"{GROSS}; INSERT INTO products (sku, price) VALUES ('A', 1); CREATE PUBLICATION crdtsync_erp")
     stream = db.stream(system="timeout = 2")
     committing = threading.Thread(target=db.begin("UPDATE products SET price = 30").commit)
     try:
@@ -111,6 +110,7 @@ def test_a_byte_that_is_no_character_stops_neither_stream_nor_scan(legacy, monke
     assert stream.take(1)[0].own
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("legacy", ["SQL_ASCII"], indirect=True)
 def test_a_row_with_such_a_byte_is_set_aside(legacy, hub):
     legacy.run(r"INSERT INTO products (sku, name) VALUES ('A', E'\351'), (E'\351', ''), ('B', '')")

@@ -1,14 +1,11 @@
 """What `hub check` says about columns, views, hidden rows and managed services."""
 
-# ruff: noqa: F811
-
 import pytest
 
 from crdtsync.hub import config
 from crdtsync.hub.config.checks import new_connector
-from tests.hub.connectors.test_postgres import db, hub_file  # noqa: F401
-from tests.hub.connectors.test_postgres_ranges import plain_role
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.connectors.postgres.test_ranges import plain_role
+from tests.hub.connectors.test_postgres import hub_file
 
 
 def findings(db, fields="", dsn=None, **flow):

@@ -1,14 +1,13 @@
 """The PostgreSQL stream tells restarts, failovers and restores apart, and its versions keep rising through all."""
 
-# ruff: noqa: F811
-
+import subprocess
 from contextlib import closing, contextmanager
 
 import pytest
 
 from crdtsync.hub.connector import Unavailable
-from tests.hub.connectors.test_postgres import AS_OUTBOX, OUTBOX, PRODUCTS, Database, db, put  # noqa: F401
-from tests.hub.servers.postgres import PostgresServer, execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.connectors.test_postgres import AS_OUTBOX, OUTBOX, PRODUCTS, Database, put
+from tests.hub.servers.postgres import PostgresServer, execute
 
 pytest.importorskip("psycopg2")
 
@@ -112,6 +111,33 @@ def test_a_database_that_was_created_again_is_a_restore(db, postgres_server, old
     stream = db.stream(stream.position)
     assert kinds(stream) == ["restored"] and stream.first.rescan
     assert_goes_on(db, stream, before.version)
+
+
+def test_a_dump_that_replaces_tables_and_publication_is_a_restore(db, postgres_server):
+    stream = db.stream()
+    dump = subprocess.run([postgres_server.bin / "pg_dump", "-Fc", db.dsn], check=True, capture_output=True).stdout
+    before = insert(db, stream, "UNDONE")
+    db.run("INSERT INTO products (sku) VALUES ('UNREAD')")
+    db.stop(stream)
+    subprocess.run([postgres_server.bin / "pg_restore", "--clean", "-d", db.dsn], input=dump, check=True)
+    stream = db.stream(stream.position)
+    assert kinds(stream) == ["restored"] and stream.take(1)[0].data["sku"] == "UNREAD"
+    assert_goes_on(db, stream, before.version)
+
+
+def test_a_slot_that_is_older_than_its_publication_is_replaced(db):
+    if db.run("SHOW server_version_num") >= [("180000",)]:
+        pytest.skip("this server skips what was logged without a publication")
+    db.stop(stream := db.stream())
+    db.run("DROP PUBLICATION crdtsync_erp")
+    db.run("INSERT INTO products (sku) VALUES ('A')")
+    db.run("CREATE PUBLICATION crdtsync_erp FOR TABLE products")
+    stream = db.stream(stream.position)
+    with pytest.raises(Unavailable, match="replaces its slot"):
+        stream.take(1)
+    stream = db.stream(stream.position)
+    assert kinds(stream) == ["lost"]
+    assert_goes_on(db, stream, 0)
 
 
 def test_an_outbox_may_use_its_ids_again_after_a_restore(db):
