@@ -199,7 +199,9 @@ def test_values_are_typed_alike_by_writer_stream_and_scan(db):
                ALTER DATABASE {db.dsn.rpartition("/")[2]} SET DateStyle = German""")
     flow, data = {"resource": 'Odd.a "%b'}, {f"%c{index}": value for index, (_, value) in enumerate(TYPED)}
     stream = db.stream(**flow)
-    (result,) = db.write(put("07", **data), **flow)
+    connector = db.connector(**flow)
+    connector.has_record = lambda _flow, key: key == "07"  # so the row 7 is no other record's
+    (result,) = connector.write(connector.flows[0], [put("07", **data)])
     for event in (result.event, *db.scanned(**flow), streamed := stream.take(1)[0]):
         assert repr(event.data) == repr({"sku": 7, **data})
     assert streamed.own
