@@ -93,15 +93,16 @@ cdef class TextRow:
     def parsed(self):
         return parse_row(self.columns, self.texts)
 
-    cdef bint includes(self, dict part) except -1:
-        """Whether it has all items of a dict. Only those are parsed."""
+    cdef bint includes(self, dict part, bint as_keys) except -1:
+        """Whether it has all items of a dict. Only those are parsed, and with `as_keys` turned into a key's text."""
         cdef Py_ssize_t index, found = 0
         for index in range(len(self.columns)):
             name, parser = self.columns[index]
             value = part.get(name, MISSING)
             if value is not MISSING:
                 text = self.texts[index]
-                if (None if text is None else parse_text(parser, text)) != value:
+                stored = None if text is None else parse_text(parser, text)
+                if (plain_key(stored) if as_keys else stored) != value:
                     return False
                 found += 1
         return found == len(part)

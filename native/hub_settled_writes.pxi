@@ -180,13 +180,19 @@ cdef class SettledWriter:
         return True
 
 
+def has_key_data(event, key_data):
+    """Whether a row that a write has returned is still packed, and spells the key as the write did."""
+    data = slot_of(event, DATA)
+    return type(data) is TextRow and type(key_data) is dict and (<TextRow>data).includes(key_data, True)
+
+
 cdef bint includes(event, part) except -1:
     """Whether an event's data has all items of a dict."""
     if type(part) is not dict:
         return False
     data = slot_of(event, DATA)
     if type(data) is TextRow:
-        return (<TextRow>data).includes(part)
+        return (<TextRow>data).includes(part, False)
     data = event.data
     if type(data) is not dict:
         return False

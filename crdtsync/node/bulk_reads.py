@@ -6,6 +6,7 @@ They hold the store lock for one slice of objects at a time, so that writers can
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import chain, starmap
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes.registry import TYPES
@@ -40,15 +41,18 @@ def read_counters(local: LocalReplica, name: str, code: bytes, keys: Texts) -> A
 
 
 def read_singles(local: LocalReplica, name: str, code: bytes, keys: Texts) -> Iterator[Any]:
-    """Yield the values of the single-row objects under `keys` in the bucket `name`."""
-    for first, last in _slices(len(keys)):
+    """Iterate over the values of the single-row objects under `keys` in the bucket `name`."""
+
+    def read_slice(first: int, last: int) -> Iterable[Any]:
         with local.store.lock:
             bucket = local.read(name)
             if bucket is None:
                 images: list[bytes | None] = [None] * (last - first)
             else:
                 images = bulk.read_images(bucket, code, keys.buffers, first, last)
-        yield from _decode(code, images)
+        return _decode(code, images)
+
+    return chain.from_iterable(starmap(read_slice, _slices(len(keys))))
 
 
 def scan(local: LocalReplica, name: str, prefix: bytes, code: bytes, rows: int) -> Iterator[Columns]:

@@ -77,7 +77,13 @@ def test_values_and_keys_that_need_a_look_get_it(key, value):
 @needs_compiled
 @pytest.mark.parametrize(
     ("texts", "unchanged"),
-    [(("1", "7", None), True), (("1", "8", None), False), (("1", None, None), False), (("1", "7", ""), False)],
+    [
+        (("1", "7", None), True),
+        (("2", "7", None), False),
+        (("1", "8", None), False),
+        (("1", None, None), False),
+        (("1", "7", ""), False),
+    ],
 )
 def test_a_returned_row_is_decoded_only_if_it_differs_from_the_write(texts, unchanged):
     with crdtsync.open(None) as node:

@@ -59,6 +59,10 @@ class SettledWrites:
         confirm, symmetric = writer.confirm, self._is_symmetric
         return [confirm(item, result, symmetric, now) for item, result in zip(items, results, strict=True)]
 
+    def kept_its_key(self, item: Item, event: Event) -> bool:
+        """Whether the returned record certainly has the key as it was written.  It decodes nothing else."""
+        return self._is_symmetric and compiled.AVAILABLE and compiled.native.has_key_data(event, item.write.key_data)
+
     def is_stored_unchanged(self, item: Item, event: Event) -> bool:
         """Whether the record that the system has returned has an item's values, and not its own form of them."""
         try:

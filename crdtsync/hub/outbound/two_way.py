@@ -166,19 +166,22 @@ class TwoWay:
                     self._confirm(work, item, result, now, attempts[item.write.key])
                 elif self.failures.any:
                     self.failures.note(work, item, result, 0)
+            self._pipeline.in_flight.pop(self._route.link_prefix, None)
 
     def _learn_spellings(self, work: Work, items: list[Item], results: list[Result]) -> None:
         answered = [
-            (item.write.key, result)
+            (item, result)
             for item, result in zip(items, results, strict=True)
             if item.intent and item.intent.creates and result.status != "retry"
         ]
         if answered:
             spellings = Spellings(work, self._route)
-            spellings.created(key for key, _ in answered)
-            for key, result in answered:
-                if result.status == "ok" and result.event is not None:
-                    spellings.learn_from(key, result.event)
+            spellings.created([item.write.key for item, _ in answered])
+            has_spellings = spellings.any
+            for item, result in answered:
+                event = result.event if result.status == "ok" else None
+                if event is not None and (has_spellings or not self._settled.kept_its_key(item, event)):
+                    spellings.learn_from(item.write.key, event)
 
     def _confirm(self, work: Work, item: Item, result: Result, now: float, attempts: int) -> None:
         assert item.intent is not None

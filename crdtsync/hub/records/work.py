@@ -12,7 +12,7 @@ from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change, PackedChange
 from crdtsync.hub.records import stored
 from crdtsync.hub.records.record import Record
-from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
+from crdtsync.hub.records.settled import MARK, SETTLED_BYTES_MAX
 from crdtsync.hub.state import LinkInfo, State
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class EntityWork:
         new = [key for key in dict.fromkeys(keys) if key not in self.rows]
         self.rows.update(zip(new, rows.packed(self.prefix, new), strict=True))
         if self.layout.alone:
-            new = [key for key in new if (row := self.rows[key]) is None or not stored.is_settled(row)]
+            new = [key for key in new if (row := self.rows[key]) is None or not row.startswith(MARK)]
         for prefix in self.layout.links if new else ():
             for key, row in zip(new, rows.packed(prefix, new), strict=True):
                 if row is not None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -69,12 +70,18 @@ class _Mark:
             return True
 
     def _parse_keys(self, layout: _Layout) -> set[Any]:
-        parsers = dict(layout.columns)
-        columns = [
-            [_comparable(values.parse(parsers.get(name), _padded(layout, name, text))) for text in texts]
-            for name, texts in zip(self._names, zip(*self._texts, strict=False), strict=False)
-        ]
+        by_column = zip(self._names, zip(*self._texts, strict=False), strict=False)
+        columns = [_key_parts(layout, name, texts) for name, texts in by_column]
         return set(columns[0] if len(columns) == 1 else zip(*columns, strict=True))
+
+
+def _key_parts(layout: _Layout, name: str, texts: Sequence[str]) -> list[Any]:
+    """What a column stores for these texts, in comparable form."""
+    parser = dict(layout.columns).get(name)
+    if parser is int:
+        with suppress(ValueError):
+            return list(map(int, texts))
+    return [_comparable(values.parse(parser, _padded(layout, name, text))) for text in texts]
 
 
 def _padded(layout: _Layout, name: str, text: str) -> str:
