@@ -4,7 +4,7 @@ import json
 import re
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager
 from datetime import UTC, date, datetime, timedelta
 from datetime import time as time_of_day
 from decimal import Decimal
@@ -617,7 +617,15 @@ def test_the_documented_setup_works_for_a_plain_role(db, hub):
 class TestTable(SqlContract):
     @pytest.fixture
     def table(self, db, erp):
-        return Items(db.run, *erp)
+        @contextmanager
+        def gap():
+            idle = f"slot_name = '{db.slot}' AND NOT active"
+            db.wait(f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {idle}")
+            yield
+
+        table = Items(db.run, *erp)
+        table.gap, table.lose_data = gap, lambda: db.run("TRUNCATE items")
+        return table
 
     def test_nothing_is_lost_when_the_server_crashes(self, db, hub, table, postgres_server):  # noqa: F811
         table.put("first", "x", 0)
@@ -632,17 +640,6 @@ class TestTable(SqlContract):
         table.put("1", "after", 1)
         expected = {str(n): ("x", n) for n in range(2, 1501)} | {"1": ("after", 1), "offline": ("y", 1)}
         until(lambda: items(node) == expected == table.read(), SECONDS)
-
-    def test_a_lost_slot_is_made_up_for(self, db, hub, origin):
-        origin.put("A", "old", 1)
-        first = hub(ENTITY + origin.toml)
-        until(lambda: items(first.node), SECONDS)
-        first.stop()
-        idle = f"slot_name = '{db.slot}' AND NOT active"
-        db.wait(f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {idle}")
-        origin.put("A", "new", 1)
-        node = hub(ENTITY + origin.toml).node
-        until(lambda: items(node) == {"A": ("new", 1)}, SECONDS)
 
     def test_a_backfill_beside_changes_ends_equal(self, db, hub, origin, monkeypatch):
         monkeypatch.setattr(snapshot, "PAGE_ROWS", 10)
