@@ -144,6 +144,7 @@ def test_fields_that_were_edited_since_are_left_alone(world):
     assert {w.systems["cache"].get(key, "name") for key in "ABCDE"} == {"good"}
 
 
+@pytest.mark.long
 def test_an_edit_that_the_hub_reads_only_after_the_undo_still_wins(world):
     w = world()
     since = w.put("erp", "K", price=5)
@@ -212,6 +213,7 @@ def test_each_event_of_a_page_is_a_change_of_its_own(world, shop):
     assert w.everywhere("K", "name") == "c"
 
 
+@pytest.mark.long
 def test_a_system_that_is_only_read_keeps_its_value_and_the_plan_says_so(world):
     w = world('price = { merge = "rank", order = ["erp", "shop"], review_above = 50 }\nname = "lww"', erp="in")
     w.erp.put("dear", price=99)
@@ -342,6 +344,7 @@ def test_a_movement_is_reversed_once_and_by_its_whole_amount(world):
     assert w.everywhere("K", "stock") == 4
 
 
+@pytest.mark.long
 def test_a_wrong_count_is_reversed_and_a_later_count_stands(world):
     w = world('stock = "ledger"', more=ORDERS)
     since = w.put("erp", "K", stock=10)

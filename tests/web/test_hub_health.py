@@ -46,6 +46,7 @@ def test_held_deletions_degrade_the_hub_until_they_are_decided(start, systems): 
         await_healthy(running)
         assert "The hub is healthy" in command("status", "--strict").out
         assert Scrape(metrics)("crdtsync_hub_degraded") == 0
+        assert command("verify", "erp").out.splitlines()[1].split()[:3] == ["erp.item", "verified", "21"]
 
         erp.pages = [Page(backlog=Backlog(7, "messages", 2.0))]
         until(lambda: found(running)["flows"][0]["source_backlog"])

@@ -139,7 +139,7 @@ def text_of(column: str, value: Any) -> str:
         return moment(value)
     if column == "sides" and isinstance(value, list):
         value = ", ".join(f"{side['system']}: {as_json(side['value'])}" for side in value)
-    elif column == "records":
+    elif column == "records" and isinstance(value, list):
         value = " ".join(value)
     return cell(value) or "-"
 
