@@ -458,6 +458,21 @@ def test_the_hubs_write_to_a_restored_row_does_not_decide_about_its_other_fields
     await_healthy(running)
 
 
+def test_the_hubs_write_to_a_row_does_not_undo_an_edit_in_a_gap(start, systems):
+    running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
+    branch.put("01", price=50)
+    settle(running, systems)
+    erp.records["", "01"]["price"] = 60
+    erp.hides_rows = True  # so that the echo comes before the verification
+    report_gap(erp, "lost")
+    until(lambda: verification(running, "erp")["state"] == "failed")
+    branch.put("01", name="Desk")
+    until(lambda: erp.get("01", "name") == "Desk")
+    settle(running, systems)
+    erp.hides_rows = False
+    until(lambda: erp.get("01") == branch.get("01") == {"id": "01", "name": "Desk", "price": 60})
+
+
 @pytest.mark.parametrize("system_name", ["erp", "cache"])
 def test_large_values_are_verified_and_repaired(start, systems, system_name):
     running, first, second = start(), "a" * 300_000, "b" * 300_000

@@ -9,7 +9,7 @@ The rules for one record in one system are in `links/`.  This package applies th
 | `records`   | shows a reading's snapshot to the links of its records             |
 | `filters`   | notes that a row has left the flow's `where`, or is back           |
 | `overlaps`  | tells apart the rows of a system that have one key for a while     |
-| `restores`  | keeps echoes from passing on what a restore has reverted           |
+| `echoes`    | leaves out of an echo what may have happened in a gap of the log   |
 | `settled`   | a compiled shortcut for settled records                            |
 | `movements` | posts the lines of a document, such as an order, to ledgers        |
 | `aliases`   | finds records by a system's own ids, for events that carry no key  |

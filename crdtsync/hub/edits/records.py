@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.edits import restores
+from crdtsync.hub.edits import echoes
 from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.keys import KeyReader, Located
 from crdtsync.hub.edits.overlaps import Overlaps
@@ -128,8 +128,8 @@ class RecordReader:
         """Returns whether the snapshot has edits."""
         route, event = self._route, arrival.event
         link = self._link(work, record, snapshot, own=event.own)
-        if event.own and restores.is_undecided(work, route):
-            snapshot = restores.without_reverted(snapshot, link, record)
+        if event.own and (gap := echoes.open_gap(work, route)):
+            snapshot = echoes.certain_part(snapshot, link, record, gap)
         baseline = self._is_baseline(record, link, arrival)
         if baseline:
             self._assume_totals(record, link, snapshot)
