@@ -150,6 +150,7 @@ class Decoder:
         self.lsn = 0  # every transaction that committed before it has been decoded in full
         self.in_transaction = False
         self.gaps: list[Gap] = []
+        self.has_new_layout = False  # the server has described a table, as it does after a migration
         self.is_current: Callable[[Source], bool] = lambda _: True  # whether its resource still names its table
         self.codec = ""  # set while the server sends text as it is stored; see `Database.texts`
         self._slot, self._offset, self._parser = slot, lsn_offset, parser
@@ -254,6 +255,7 @@ class Decoder:
         if (source := self._source_of(oid, schema, name)) is None:
             return None
         layout = self._layouts[oid] = _Layout(source, [], [])
+        self.has_new_layout = True
         at += 3
         while at < len(message):
             is_key = message[at] & 1

@@ -100,8 +100,8 @@ class Replication:
                 self._read_text_as_stored(error)
                 sync_can_wait = False
             now, changed = time.monotonic(), False
-            if now >= look_at or decoder.gaps:
-                changed, look_at = self._look(), now + LOOK_SECONDS
+            if now >= look_at or decoder.gaps or decoder.has_new_layout:  # a gap goes before the events after it
+                changed, look_at, decoder.has_new_layout = self._look(), now + LOOK_SECONDS, False
             acknowledges = now >= confirm_at or not (sync_can_wait and decoder.events)
             if decoder.events or decoder.gaps or changed or (decoder.lsn > stored and now >= confirm_at):
                 stored = decoder.lsn
