@@ -130,7 +130,8 @@ test-sanitized: env
 # Every test with all its cases, on both kernels. Load tests of real processes skip the pure ones, which only slow them.
 NOT_PURE := cli client daemon deploy hub security web $(addprefix devtools/,bench demo maelstrom) $(addprefix system/,floods integration nemesis power)
 test-long: $(VENV)/.flights $(VENV)/.groceries test-sanitized
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200 --ignore tests/hub/careless
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' -n 3 --dist worksteal tests/hub/careless
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%) --ignore $(ALONE)
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest $(ALONE)
 

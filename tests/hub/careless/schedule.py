@@ -40,11 +40,15 @@ SOURCES = [table for table in TABLES if table.is_read]
 TARGETS = [table for table in TABLES if not table.is_read]
 SQL_TABLES = [table for table in TABLES if table.system not in ("cache", "search")]
 RESTORES = {"postgres": ("snapshot", "base backup", "dump", "lagging standby"), "sqlite": ("into the file", "new file")}
-ROUNDS = 2
 
 
 def tables_of(system):
     return [table for table in TABLES if table.system == system]
+
+
+def rounds_of(seed):
+    """A second round meets what the first has left behind.  Most seeds have one, to keep them short."""
+    return 2 if seed % 4 == 0 else 1
 
 
 class Step(NamedTuple):
@@ -76,7 +80,7 @@ class Schedule:
     def __init__(self, seed):
         self.seed, self._random = seed, random.Random(seed)
         self.kinds = {"erp": "postgres", "branch": "sqlite", "mirror": self._random.choice(["postgres", "sqlite"])}
-        self.rounds = [self._round() for _ in range(ROUNDS)]
+        self.rounds = [self._round() for _ in range(rounds_of(seed))]
         # The other flows are verified only after gaps, so a gap that goes unnoticed fails the test.
         self.verified_often = {table for table in TABLES if self._random.random() < 0.5}
         self.verified_often |= {step.table for step in self.steps() if step.action == "edit_by_hand"}
@@ -88,14 +92,14 @@ class Schedule:
         pick = self._random
         round = Round(self._loss(), pick.choice(["follow", "keep"]), pick.random() < 0.3, [])
         round.hub_is_down = bool(round.loss) and (round.hub_is_down or round.loss.how == "new file")
-        wanted = pick.randint(3, 5)
+        wanted = pick.randint(4, 6)
         while len(round.steps) < wanted:
             step = self._step()._replace(pause=_pause(pick))
             if not _writes_back_the_loss(step, round):
                 round.steps.append(step)
         if round.hub_is_down:
             round.steps.insert(pick.randint(0, 2), Step("start_hub", pause=_pause(pick)))
-        if pick.random() < 0.6:
+        if pick.random() < 0.5:
             killed = pick.randint(0, len(round.steps))
             round.steps.insert(killed, Step("kill_hub", pause=_pause(pick)))
             round.steps.insert(killed + pick.randint(1, 3), Step("start_hub", pause=_pause(pick)))
@@ -103,10 +107,10 @@ class Schedule:
 
     def _loss(self):
         pick, chance = self._random, self._random.random()
-        if chance < 0.55:
+        if chance < 0.6:
             system = pick.choice(["erp", "erp", "erp", "branch", "branch", "mirror"])
             return Step("restore", system, how=pick.choice(RESTORES[self.kinds[system]]))
-        return Step("lose_rows", *pick.choice(SOURCES)[:2]) if chance < 0.8 else None
+        return Step("lose_rows", *pick.choice(SOURCES)[:2]) if chance < 0.85 else None
 
     def _step(self):
         pick = self._random

@@ -10,7 +10,7 @@ from tests.hub.careless.model import DELETES_MAX, Model
 from tests.hub.careless.schedule import SOURCES, TABLES
 
 PATIENCE = 90  # s for the systems to become equal
-WRITE_PAUSE = 0.015
+WRITE_PAUSE = 0.02
 WATCH_PAUSE = 0.1
 AFTERMATH = 0.5  # s of writes after the last step
 FIRST_ROWS = 20
