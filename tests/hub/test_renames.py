@@ -165,7 +165,7 @@ def test_personal_data_does_not_look_edited_under_the_new_key(hub, systems):
     assert [change.kind for change in running.pipeline.change_log.changes("item")] == ["create", "rename", "vacate"]
 
 
-def test_a_hub_that_does_not_run_all_systems_deletes_and_creates(hub, systems):
+def test_a_hub_renames_only_if_it_runs_the_systems(hub, systems):
     systems["erp"].put("A", name="Lamp")
     running = ready(hub("[entities.item]" + ERP))
     running.pipeline.take_standing(Standing(2, alone=False, systems=frozenset({"erp"})))
@@ -233,6 +233,18 @@ def test_a_swap_that_the_table_leaves_no_room_for_is_a_dead_letter(start, tmp_pa
     assert (till.names(), till.intact()) == ({1: "Lamp", 2: "Desk"}, {"Lamp", "Desk"})
 
 
+def test_two_rows_with_one_key_are_a_dead_letter_until_one_goes(start, till, systems, monkeypatch):
+    monkeypatch.setattr(moves, "SILENCE_SECONDS", 0.1)
+    running = start(till, "out")
+    rename(systems["erp"], ("1", "2"))
+    until(lambda: reasons(running))
+    assert "has given the key '2' to a second row" in reasons(running)[0]
+    assert till.names() == {1: "Lamp", 2: "Desk"}
+    systems["erp"].emit(Event("", {"id": "2", "name": "Desk"}, deleted=True))
+    until(lambda: till.names() == {2: "Lamp"} and not reasons(running))
+    assert till.intact() == {"Lamp"}
+
+
 def test_a_key_that_another_systems_record_has_is_refused_until_it_is_free(hub, systems):
     erp, pim = systems["erp"], systems["pim"]
     erp.put("A", name="Lamp")
@@ -292,17 +304,18 @@ def test_a_generated_key_changes_too(hub, systems, postgres_dsn):  # noqa: F811
 
 
 @pytest.mark.long
-def test_a_shift_of_more_rows_than_versions_survives_a_restart(hub, tmp_path, postgres_dsn):  # noqa: F811
-    erp, till, size = Postgres("erp", postgres_dsn).as_source(), SQLite("till", tmp_path).as_copy(), 5000
+def test_a_shift_late_in_a_large_transaction_survives_a_restart(hub, tmp_path, postgres_dsn):  # noqa: F811
+    erp, till, size = Postgres("erp", postgres_dsn).as_source(), SQLite("till", tmp_path).as_copy(), 300
     till.run("CREATE INDEX by_product ON reviews (product)")
     erp.run(f"INSERT INTO products SELECT n, 'p' || n FROM generate_series(1, {size}) n")
     text = FIELDS + erp.flow("in") + till.flow("out")
     running = ready(hub(text))
-    waiting.until(lambda: len(till.names()) == size, 300)
+    waiting.until(lambda: len(till.names()) == size, 100)
     till.annotate()
-    erp.run("UPDATE products SET id = id + 1")
-    waiting.until(lambda: value(running, "4300", "name") == "p4299", 300)
+    # PostgreSQL's versions number only the first 4,095 changes of a transaction.
+    erp.run("UPDATE products SET price = 1; " * 15 + "UPDATE products SET id = id + 1")
+    waiting.until(lambda: value(running, "100", "name") == "p99", 100)
     running.stop()
     running = hub(text)
-    waiting.until(lambda: not till.run("SELECT 1 FROM products WHERE id = 1"), 600)
+    waiting.until(lambda: not till.run("SELECT 1 FROM products WHERE id = 1"), 150)
     assert (till.names(), len(till.intact()), reasons(running)) == (erp.names(), size, [])

@@ -137,6 +137,8 @@ class Side:
 
     def expects(self, merged: Merged, link: Link) -> bool:
         """Whether the system should have the record."""
+        if not merged.version and merged.moved is not None:  # parked: a shop may have deleted it without a webhook
+            return merged.moved.link == self.route.link_prefix and self.route.rules.history and link.ref is not None
         flow = self.writer.flow if self.writer else None
         return merged.exists and (link.exists or bool(flow and flow.creates and (flow.deletes or not link.known)))
 

@@ -50,13 +50,13 @@ def erp(tmp_path):
     return erp
 
 
-def start(hub, erp, store, direction):
+def start(hub, erp, store, direction, extra=""):
     settings = store.shop.settings | {"poll_interval": 0.2}
     text = (
         "[hub]\nlisten = '127.0.0.1:0'\n[entities.item.fields]\nname = 'lww'\n" + erp.flow("both") + "[systems.shop]\n"
     )
     text += "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
-    text += f"[[flows]]\nsystem = 'shop'\nentity = 'item'\ndirection = '{direction}'\n{QUICK}"
+    text += f"[[flows]]\nsystem = 'shop'\nentity = 'item'\ndirection = '{direction}'\n{QUICK}{extra}"
     running = ready(hub(text + f"map = {{ name = '{store.title}' }}"))
     store.shop.webhook_url = f"http://{running.address}/hooks/shop"
     until(lambda: store.ids().keys() == {"A", "B"}, SECONDS)
@@ -92,3 +92,13 @@ def test_a_shops_new_skus_reach_the_same_rows(hub, erp, store):
     store.rename("A", "B")
     until(lambda: sorted(erp.run("SELECT * FROM products")) == [("B", "Lamp", "lamp"), ("C", "Desk", "desk")], SECONDS)
     assert (titles(store), rows(running, state.DEAD_LETTERS)) == (erp.names(), [])
+
+
+@pytest.mark.long
+def test_a_product_takes_the_sku_of_one_that_vanished_without_an_event(hub, erp):
+    with WooCommerceStandIn() as shop:
+        store = WooCommerce(shop)
+        running = start(hub, erp, store, "both", "verify_every = 0.2\n")
+        shop.shop.purge(shop.shop.skus["B"])
+        store.rename("A", "B")
+        until(lambda: erp.run("SELECT * FROM products") == [("B", "Lamp", "lamp")], SECONDS)
