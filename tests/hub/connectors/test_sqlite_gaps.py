@@ -280,3 +280,14 @@ def test_the_epoch_of_a_target_changes_with_a_restore_and_not_with_writes(db, tm
     second = watcher.epoch(watcher.flows[0])
     db.write(put("D"), direction="out")
     assert first != second == watcher.epoch(watcher.flows[0])
+
+
+def test_the_epoch_of_a_target_changes_with_its_table_and_not_with_others(db):
+    db.run("CREATE TABLE brands (sku PRIMARY KEY, name)")
+    connector = db.connector(direction="out", flow=OTHER_FLOW)
+    first = connector.epoch(connector.flows[0])
+    next(connector.stream(None))
+    db.write(put("A"), direction="out")
+    assert connector.epoch(connector.flows[0]) == first
+    db.run(f"DROP TABLE products; {PRODUCTS}")
+    assert connector.epoch(connector.flows[0]) != first

@@ -64,7 +64,7 @@ class SQLite(Connector):
     def epoch(self, flow: Flow) -> str:
         expected = self._stamps.committed()
         with self._database.reading() as db:
-            return f"{self._database.path.stat().st_ino}:{self._stamps.epoch(db, expected)}"
+            return f"{self._database.path.stat().st_ino}:{self._stamps.epoch(db, flow.resource, expected)}"
 
     def stream(self, position: Any) -> Iterator[Page]:
         follower = Follower(self._database, self.system.name, self._inbound, self.settings.check_interval)

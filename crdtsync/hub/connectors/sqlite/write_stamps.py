@@ -9,6 +9,8 @@ from __future__ import annotations
 import threading
 import time
 
+from xxhash import xxh3_64_hexdigest
+
 from crdtsync.hub.connector import Notes
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sqlite.database import Transaction
@@ -26,9 +28,10 @@ class WriteStamps:
         """The stamp that every transaction which begins after this call must find."""
         return self._notes.get(NOTE) or 0
 
-    def epoch(self, db: Transaction, expected: int) -> str:
-        """The catalogue's version shows a table that was replaced.  Creating the table of stamps does not count."""
-        return f"{db.one('PRAGMA schema_version') - db.has(self._name)}:{self._read(db, expected)[0]}"
+    def epoch(self, db: Transaction, table: str, expected: int) -> str:
+        """The table's entry in the catalogue shows that it was altered or replaced."""
+        query = "SELECT rowid, rootpage, sql FROM sqlite_master WHERE type = 'table' AND name = ? COLLATE NOCASE"
+        return xxh3_64_hexdigest(repr((db.rows(query, table), self._read(db, expected)[0])).encode())
 
     def _read(self, db: Transaction, expected: int) -> tuple[int, int]:
         rows = db.rows(f"SELECT epoch, stamp FROM {quote(self._name)}") if db.has(self._name) else []
