@@ -14,7 +14,7 @@ from crdtsync.hub.units import Seconds
 STORE = "store"  # the system that stands for writes made through the ordinary API
 POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manual")
 # Keys of `[[flows]]` that a connector may have had first.  If its `Options` has one of them, it stays the connector's.
-LATER_KEYS = ("verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max")
+LATER_KEYS = ("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max")
 
 Count = Annotated[int, Meta(ge=1)]
 FieldType = Literal["", "string", "integer", "float", "decimal", "boolean", "date", "datetime", "list"]
@@ -135,6 +135,7 @@ class Flow(Table):
     breaker_pause: Seconds = Seconds(10)
     options: Any = None  # the connector's own keys, as an instance of its `Options`
     fields: dict[str, Field] = {}  # of the entity
+    verify: bool = True
     verify_every: Seconds | None = None  # None: by the connector's `scans_cheaply`.  0: only after a gap
     repair: bool = True
     deletes_max: Annotated[int, Meta(ge=0)] = 100  # of those that one verification infers

@@ -2,10 +2,12 @@
 
 import dataclasses
 import time
+from datetime import UTC, date, datetime
 
 import pytest
 
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable, state
+from crdtsync.hub.logs.stats import Histogram
 from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
@@ -147,15 +149,15 @@ def test_a_target_is_repaired_and_keeps_the_rows_that_the_hub_never_had(start, s
     assert verification(running, "cache")["foreign"] == 1
 
 
-@pytest.mark.parametrize("setting", ["creates = false", "backfill = false", "expires"])
-def test_a_missing_record_is_no_drift_where_the_flow_would_not_create_it(start, systems, setting):
+@pytest.mark.parametrize(("setting", "drift"), [("creates = false", 0), ("backfill = false", 1), ("expires", 0)])
+def test_a_missing_record_is_not_written_where_the_flow_would_not_create_it(start, systems, setting, drift):
     systems["cache"].expires = setting == "expires"
     running, cache = start(cache=OFTEN + setting * ("=" in setting)), systems["cache"]
     lose(cache, 2)
     cache.records["", "01"]["name"] = "Stale"
     until(lambda: cache.get("01", "name") == "Lamp")
     await_passes(running, "cache")
-    assert (cache.get("02"), verification(running, "cache")["state"]) == (None, "verified")
+    assert (cache.get("02"), verification(running, "cache")["drift"]) == (None, drift)
 
 
 def test_without_repair_drift_is_only_reported(start, systems):
@@ -349,14 +351,11 @@ def test_after_a_restore_new_writes_flow_and_the_rest_waits_for_a_person(start, 
 
 def test_a_gap_outlasts_a_restart_and_a_failure_to_verify_it(start, hub, systems):
     running, erp = start(AFTER_GAPS), systems["erp"]
-    erp.hides_rows = True
+    erp.hides_rows, advice = True, "To do without, set `verify = false`."
     lose(erp, 1)
     report_gap(erp, "lost")
-    until(
-        lambda: (
-            found(running)["warnings"] == ["erp.item is degraded. It cannot be verified. The role cannot see all rows."]
-        )
-    )
+    warning = f"erp.item is degraded. It cannot be verified. The role cannot see all rows. {advice}"
+    until(lambda: found(running)["warnings"] == [warning])
     running.stop()
     assert systems["cache"].get("01")
     erp.hides_rows = False
@@ -425,6 +424,7 @@ def test_the_status_shows_a_backlog_inside_the_source_and_a_flow_that_is_blocked
 
 
 def test_slow_deliveries_make_a_flow_degraded(start, systems):
+    start().stop()  # a flow's first run leaves out the changes that are older than it
     running = start(cache="latency_max = 20")
     for number in range(20):
         systems["erp"].emit(Event("", {"id": f"{number:02}", "price": 50}, time=time.time() - 40))
@@ -503,3 +503,137 @@ def test_a_targets_own_spelling_of_a_key_is_no_drift(start, systems):
             cache.records["", spelled] = cache.records.pop(("", key)) | {"id": spelled}
     await_passes(running, "cache", 3)
     assert (verification(running, "cache")["drift"], len(cache.records)) == (0, 25)
+
+
+# -- set-ups that are right as they are
+
+
+def stamp(values, _):
+    return {**values, "at": time.time_ns(), "day": date.today(), "seen": datetime.now().replace(microsecond=0)}
+
+
+def only_cheap(values, _):
+    return values if values["price"] < 20 else None
+
+
+@pytest.mark.parametrize("name", ["erp", "cache"])
+def test_what_a_transform_stamps_is_no_difference(start, systems, name):
+    running, cache = start(**{name: f'{OFTEN}transform = "{__name__}:stamp"'}), systems["cache"]
+    if name == "cache":
+        cache.records["", "01"]["day"] = date(2020, 1, 1)
+    await_passes(running, name, 3)
+    assert (len(cache.writes), verification(running, name)["agreed"]) == (25, 1)
+    systems[name].records["", "02"]["name"] = "Edited by hand"
+    until(lambda: len(cache.writes) == 26)
+
+
+def test_a_target_that_stamps_its_rows_is_written_again_only_once(start, systems):
+    running, erp, cache = start(), systems["erp"], systems["cache"]
+    cache.answer = lambda write: Result(event=cache.put(write.key, **write.data | {"updated": datetime.now(UTC)}))
+    for key in ("01", "02"):
+        erp.put(key, updated=datetime(2026, 1, 1, tzinfo=UTC))
+        until(lambda: cache.get(key, "updated"))  # noqa: B023
+        until(lambda: running.pipeline.state.logs.get(state.VERIFIED + "cache.item")["adapted"] == ["updated"])
+    await_passes(running, "cache", 4)
+    assert [event.data["id"] for event in cache.log[25:]] == ["01", "01", "02"]
+    assert (verification(running, "cache")["state"], verification(running, "cache")["repaired"]) == ("verified", 0)
+
+
+def test_a_record_that_a_two_way_transform_drops_is_not_missing(start, systems):
+    running = start(branch=f'{OFTEN}transform_out = "{__name__}:only_cheap"')
+    systems["erp"].put("01", price=50)
+    await_passes(running, "branch", 5)
+    assert (len(systems["branch"].records), verification(running, "branch")["state"]) == (20, "verified")
+
+
+def test_rows_that_share_a_key_do_not_take_turns(hub, systems):
+    rows = {"1": ("A", True, 1), "2": ("A", True, 2), "3": ("B", False, 3), "4": ("B", True, 4)}
+    for id, (sku, active, price) in rows.items():
+        systems["erp"].put(id, sku=sku, active=active, price=price)
+    text = "[entities.item]\n" + flow("erp", "in", OFTEN + 'key = "sku"\nwhere = "active"') + flow("cache", "out")
+    running = ready(
+        hub(text + (system("erp", "Database") + system("cache")).replace("tests.hub.fakes:D", f"{__name__}:D"))
+    )
+    await_passes(running, "erp", 4)
+    assert verification(running, "erp")["detail"] == "item:A has several rows. Make the flow's `key` unique."
+    assert [(write.key, write.deleted) for write in systems["cache"].writes if write.key == "B"] == [("B", False)]
+    assert (verification(running, "erp")["drift"], verification(running, "erp")["repaired"]) == (1, 0)
+    systems["erp"].records["", "4"]["active"] = False
+    until(lambda: not systems["cache"].get("B"))
+
+
+def test_a_flow_can_do_without_verification(start, systems):
+    systems["cache"].hides_rows = True
+    running = start()
+    until(lambda: found(running)["state"] == "degraded")
+    running.stop()
+    running.config.flows[1].verify = False
+    with type(running)(running.node, running.config) as again:
+        await_healthy(again)
+        assert verification(again, "cache") is None
+
+
+def test_a_target_that_cannot_be_listed_gets_all_records_after_a_gap(start, systems, monkeypatch):
+    running, cache = start(AFTER_GAPS, AFTER_GAPS), systems["cache"]
+    until(lambda: running.pipeline.state.logs.get(state.VERIFIED + "cache.item")["epoch"] == "")
+    monkeypatch.setattr(Database, "lists_records", lambda self, flow: False)
+    cache.records.clear()
+    cache.epoch = "restarted"
+    until(lambda: cache.records == systems["erp"].records)
+    until(lambda: verification(running, "cache")["state"] == "off")
+
+
+def test_the_first_copy_of_old_records_is_not_slow(hub, systems):
+    text = "[entities.item]\n" + system("erp") + system("cache") + flow("erp", "in")
+    running = ready(hub(text))
+    for number in range(20):
+        systems["erp"].emit(Event("", {"id": number, "price": 1}, time=time.time() - 1000))
+    until(lambda: "item:19" in running.node)
+    running.stop()
+    running = hub(text + flow("cache", "out", "latency_max = 300"))
+    until(lambda: running.pipeline.stats.totals().outcomes["cache.item", "out", "delivered"] == 20)
+    assert not any(running.pipeline.stats.totals().latencies.get(("cache.item", "total"), Histogram()).counts)
+
+
+# -- after a decision, and while one waits
+
+
+def test_rows_that_are_put_back_after_a_decision_to_keep_them_do_not_double_a_sum(start, systems):
+    running, erp = start(OFTEN + "deletes_max = 0", entity='fields = { name = "lww", price = "sum" }'), systems["erp"]
+    lose(erp, 7)
+    decide(running, "hub")
+    await_healthy(running)
+    erp.put("07", name="Back", price=8)
+    until(lambda: systems["cache"].get("07", "name") == "Back")
+    assert systems["cache"].get("07", "price") == 8
+
+
+def test_a_key_that_a_restored_sequence_gives_out_again_overwrites_nothing(start, systems):
+    running, erp = start(AFTER_GAPS), systems["erp"]
+    lose(erp, 24)
+    report_gap(erp, "restored")
+    question(running)
+    with erp.lock:
+        erp.records["", "24"] = {"id": "24", "name": "Another order", "price": 1}
+        erp.emit(Event("", dict(erp.get("24")), type="insert"))
+    until(lambda: found(running)["dead_letters"])
+    (letter,) = views.dead_letters(running.pipeline.state)
+    decide(running, "erp")
+    until(lambda: verification(running, "erp")["state"] == "drift")
+    assert ("the key of a record that it lost" in letter["reason"], systems["cache"].get("24", "name")) == (
+        True,
+        "Lamp",
+    )
+    letters.replay(running.pipeline.state, [letter["id"]])
+    until(lambda: systems["cache"].get("24", "name") == "Another order")
+
+
+def test_a_brake_holds_the_deletions_of_every_flow_of_its_table(hub, systems):
+    for number in range(3):
+        systems["erp"].put(str(number), price=1)
+    text = "[entities.item]\n[entities.other]\n" + flow("erp", "in", AFTER_GAPS + "explicit_deletes_max = 1")
+    text += flow("erp", "in", AFTER_GAPS, "other") + system("erp", "Database").replace("tests.hub.fakes", __name__)
+    running = ready(hub(text))
+    systems["erp"].delete("0"), systems["erp"].delete("1")
+    until(lambda: found(running)["open_conflicts"] == 2)
+    assert "other:1" in running.node

@@ -10,6 +10,7 @@ The rules for one record in one system are in `links/`.  This package applies th
 | `filters`   | notes that a row has left the flow's `where`, or is back           |
 | `overlaps`  | tells apart the rows of a system that have one key for a while     |
 | `echoes`    | leaves out of an echo what may have happened in a gap of the log   |
+| `restores`  | refuses a new row under the key of one that a restore has removed  |
 | `settled`   | a compiled shortcut for settled records                            |
 | `movements` | posts the lines of a document, such as an order, to ledgers        |
 | `aliases`   | finds records by a system's own ids, for events that carry no key  |

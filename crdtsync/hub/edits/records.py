@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.edits import echoes
+from crdtsync.hub.edits import echoes, restores
 from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.keys import KeyReader, Located
 from crdtsync.hub.edits.overlaps import Overlaps
@@ -100,6 +100,9 @@ class RecordReader:
             return {EXISTS: False}
         known = work.link(record, self._route.link_prefix).known
         snapshot = {**self._fields.seal(record.key, reading.values, known, record.merged.values), EXISTS: True}
+        arrival = reading.arrival
+        if arrival.event.type == "insert" and not (arrival.event.own or arrival.origin.attempts):
+            restores.check_insert(work, self._route, record, snapshot)
         if self._validator.needed:
             self._validate(work, record, reading.values, snapshot, reading.arrival.event.own)
         return snapshot

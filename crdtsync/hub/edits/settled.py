@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import compiled
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.edits import echoes
+from crdtsync.hub.edits import echoes, restores
 from crdtsync.hub.links.edit import IGNORED
 from crdtsync.hub.logs.change_log import PackedChange
 from crdtsync.hub.mapping.validation import Validator
@@ -47,7 +47,9 @@ class SettledEdits:
     def reader(self, work: Work) -> SettledReader | None:
         """For one page, whose records and maps are loaded.  None if the flow's records are not settled."""
         records = work.entity(self.entity)
-        if records.settled is None or self._route.flow.dry_run or echoes.open_gap(work, self._route):
+        if records.settled is None or self._route.flow.dry_run:
+            return None
+        if echoes.open_gap(work, self._route) or restores.is_undecided(work, self._route):
             return None
         for key in self._unusual_keys(work, records):
             records.record(key)  # the routine leaves expanded records alone

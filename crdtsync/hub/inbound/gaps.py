@@ -31,15 +31,24 @@ class Gaps:
     def note(self, gap: Gap, *, is_backfilled: bool) -> None:
         """Call it before the position after the gap is stored.  `is_backfilled`: the other flows are read again."""
         reason = self._pipeline.config.redact(gap.reason)
-        for flow in self._flows:
-            if gap.resource and flow.resource not in ("", gap.resource):
-                continue
+        for flow in self._flows_of(gap.resource):
             if flow.name in self.verified:
                 log.warning("%s is verified at once. %s", flow.name, reason)
                 self._open(flow, gap.kind, reason)
-            elif not (is_backfilled or flow.dry_run or flow_conflicts.open_conflicts_of(self._store, flow.name)):
-                advice = f"{reason} The flow cannot be verified, so have the system send what is missing again."
-                flow_conflicts.open_conflict(self._store, flow, "gap", advice, keep="Take note of the loss.")
+            elif not (is_backfilled or flow.dry_run):
+                flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def _flows_of(self, resource: str) -> list[Flow]:
+        return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]
+
+    def _hold(self, braked: Flow) -> None:
+        """No flow of the resource gets the deletions, so each has to find them."""
+        reason = f"{braked.system} has deleted more than {braked.explicit_deletes_max:,} records in a minute."
+        for flow in self._flows_of(braked.resource):
+            if flow.name in self.verified:
+                self._open(flow, "held", reason)
+            elif flow.deletes and not flow.dry_run:
+                flow_conflicts.open_about_gap(self._store, flow, reason)
 
     def _open(self, flow: Flow, kind: verifications.GapKind, reason: str) -> None:
         with self._pipeline.lock:
@@ -53,8 +62,7 @@ class Gaps:
         with self._pipeline.lock:
             for brake in self._brakes:
                 if brake.holds(events):
-                    flow, limit = brake.flow, brake.flow.explicit_deletes_max
-                    self._open(flow, "held", f"{flow.system} has deleted more than {limit:,} records in a minute.")
+                    self._hold(brake.flow)
                     events = [event for event in events if not brake.is_deletion(event)]
             touched = {"", *(event.resource for event in events)}
             self._watched |= dict.fromkeys(touched & self._watched.keys(), time.monotonic())

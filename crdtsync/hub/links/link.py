@@ -15,6 +15,7 @@ from msgspec.structs import astuple
 
 from crdtsync.hub import codec
 from crdtsync.hub.links.edit import (
+    ACCUMULATING,
     EXISTS,
     NEVER,
     UNKNOWN,
@@ -200,9 +201,11 @@ class Link(Struct, array_like=True):
 
     def rewind(self, rules: Rules, snapshot: Snapshot) -> None:
         """Take what the system has, or nothing if it lacks the record, as no edit.  Its earlier edits stay."""
-        self.known, self.pending, self.versions, self.intent = dict(snapshot), {}, {}, None
+        # If the record returns, only the change of a sum or a union counts.
+        totals = {name: value for name, value in self.known.items() if rules.policies.get(name) in ACCUMULATING}
+        self.known, self.pending, self.versions, self.intent = totals | snapshot, {}, {}, None
         if rules.history:
-            values = {name: [value] for name, value in snapshot.items()}
+            values = {name: [value] for name, value in self.known.items()}
             self.history = History(Summary(self.version, values, dict(self.edits)))
 
     def assume(self, name: str, value: Any) -> None:

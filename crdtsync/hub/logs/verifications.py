@@ -45,8 +45,10 @@ class Report(Struct):
     foreign: int = 0  # records of a target that the hub has never had
     example: str = ""  # of the drift
     repaired: int = 0  # records for which a repair was made, in all passes
+    adapted: list[str] = []  # see `Side.adapted`
     question: Question | None = None
     error: str = ""  # why the last pass did not come to its end
+    unlisted: str = ""  # why the system cannot list the flow's records, if that has shown only once connected
     request: str | None = None  # the last one of an operator that has been carried out
     epoch: str | None = None  # see `Connector.epoch`
 
@@ -76,6 +78,13 @@ def begin_report(store: State, flow: str, fingerprint: str) -> Report:
         report = Report(fingerprint, time.time(), has_changed=store.logs.get(state.VERIFIED + flow) is not None)
         store_report(store, flow, report)
     return report
+
+
+def forget(store: State, flow: str) -> None:
+    """The flow is not verified any more."""
+    if store.logs.get(state.VERIFIED + flow) is not None:
+        store.rows.delete(state.GAPS + flow)
+        store.logs.delete(state.VERIFIED + flow)
 
 
 def store_report(store: State, flow: str, report: Report) -> None:

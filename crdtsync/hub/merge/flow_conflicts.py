@@ -41,6 +41,13 @@ def open_conflict(store: State, flow: Flow, kind: Kind, reason: str, *, follow: 
     return id
 
 
+def open_about_gap(store: State, flow: Flow, reason: str) -> None:
+    """For a flow that cannot be verified.  One such conflict is enough."""
+    if not open_conflicts_of(store, flow.name):
+        advice = "The flow cannot be verified, so have what is missing sent again."
+        open_conflict(store, flow, "gap", f"{reason} {advice}", keep="Take note of the loss.")
+
+
 def is_about_flow(row: Row) -> bool:
     return "flow" in row
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
@@ -47,10 +47,15 @@ class KeySet:
 
     def __init__(self) -> None:
         self._buckets: dict[bytes, bytearray] = defaultdict(bytearray)
+        self.repeats = Counter[str]()  # how often a key was added again
 
     def update(self, keys: Iterable[str]) -> None:
-        for digest in map(xxh3_64_digest, map(str.encode, keys)):
-            self._buckets[digest[:2]] += digest
+        for key in keys:
+            bucket = self._buckets[(digest := xxh3_64_digest(key.encode()))[:2]]
+            if digest in bucket:
+                self.repeats[key] += 1
+            else:
+                bucket += digest
 
     def absent(self, keys: list[str]) -> list[str]:
         """Those of the keys that it lacks."""
@@ -109,9 +114,9 @@ class Comparison:
     def compare(self, records: list[tuple[str, Event]]) -> list[Mismatch]:
         """Compare records that were read from the system with the store as it is now."""
         side, found = self._side, []
-        doubtful = side.doubtful(self._store, records)
-        states = side.states(self._store, [key for key, _ in doubtful])
-        for (key, event), (merged, link) in zip(doubtful, states, strict=True):
+        unclear = side.not_plainly_equal(self._store, records)
+        states = side.states(self._store, [key for key, _ in unclear])
+        for (key, event), (merged, link) in zip(unclear, states, strict=True):
             differences = side.differences(key, event, merged, link)
             if differences or side.is_news(key, event, link):
                 found.append(Mismatch(key, event, differences, merged, link))
@@ -124,10 +129,18 @@ class Comparison:
         if self._all_agreed:
             self._known.agreed_at = self.listing.log_ends
 
-    def _absent(self) -> Iterator[list[Mismatch]]:
-        for page in self._skipped:
-            self._seen.update(page.keys)
+    def repeated_keys(self) -> Counter[str]:
+        """After `listed`: by key, how many further rows the system has with it."""
+        self._see_skipped()
+        return self._seen.repeats
+
+    def _see_skipped(self) -> None:
+        while self._skipped:
+            self._seen.update(self._skipped.pop().keys)
             self._on_step(False)
+
+    def _absent(self) -> Iterator[list[Mismatch]]:
+        self._see_skipped()
         for keys in chunks(record_keys(self._store, self._side.flow.entity), KEYS_AT_ONCE):
             if found := self.expected(self._unlike_strangers(self._seen.absent(keys))):
                 yield found

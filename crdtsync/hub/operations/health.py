@@ -40,6 +40,8 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
         state, detail = "failed", report.error
     elif gap is not None:
         state, detail = "gap", gap.reason
+    elif report.unlisted:
+        state, detail = "off", report.unlisted
     elif report.drift:
         state, detail = "drift", report.example
     else:
@@ -82,7 +84,7 @@ def _unverified(verification: Row) -> Iterator[str]:
     if state == "decision":
         yield f"A decision waits for a person. {detail}"
     elif state == "failed":
-        yield f"It cannot be verified. {detail}"
+        yield f"It cannot be verified. {detail} To do without, set `verify = false`."
     elif state == "gap":
         yield f"A gap is not verified yet. {detail}"
     elif state == "drift":

@@ -53,7 +53,7 @@ class Outcome:
         self.row["different"] += 1
         self.row[differences[0].kind] += 1
         self.row["truncated"] = self.row["different"] > self._limit
-        for kind, field, found, expected, personal in () if self.row["truncated"] else differences:
+        for kind, field, found, expected, personal, _ in () if self.row["truncated"] else differences:
             values = {"found": shown(found, personal=personal), "expected": shown(expected, personal=personal)}
             self.row["differences"].append({"key": key, "kind": kind, "field": field, **values})
 
@@ -130,6 +130,8 @@ class Reconciler:
 
         comparison = Comparison(self._store, side, connector, show_progress)
         gap = verifications.open_gap(self._store, side.flow.name)
+        if report := verifications.load_report(self._store, side.flow.name, side.route.fingerprint):
+            side.adapted.update(report.adapted)
         if fix and gap is not None and "restored" in gap.kinds:
             outcome.note(f"Nothing was repaired, because {side.flow.system} was restored. {DECIDE}")
             fix = False

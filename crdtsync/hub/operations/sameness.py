@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
@@ -11,14 +13,18 @@ from crdtsync.hub.expressions import MISSING
 from crdtsync.hub.json_null import JSON_NULL
 from crdtsync.hub.mapping.values import TYPES
 
+DAY = 86_400
+
 
 def same(one: Any, other: Any) -> bool:
     """Text is read as the type of the other value.  Two texts have to be equal, and an absent value equals None."""
     one, other = (None if value is MISSING or value is JSON_NULL else value for value in (one, other))
     if one == other or one is None or other is None:
         return bool(one == other)
-    if isinstance(one, str):
+    if isinstance(one, str) or isinstance(other, timedelta):
         one, other = other, one
+    if isinstance(one, timedelta) and isinstance(other, int | float | Decimal):
+        return bool(one.total_seconds() == float(other))
     try:
         if isinstance(one, list | dict):
             return _same_items(one, jsontext.loads(other) if isinstance(other, str) else other)
@@ -35,6 +41,8 @@ def same(one: Any, other: Any) -> bool:
 
 def is_stored_form(found: Any, written: Any) -> bool:
     """Whether a column's type can have made one value of the other, by padding or rounding."""
+    if isinstance(written, float | Decimal) and not math.isfinite(written):
+        return found is None  # JSON has no such number
     if isinstance(found, str) and isinstance(written, str):
         return found.rstrip(" ") == written.rstrip(" ")
     try:
@@ -44,10 +52,30 @@ def is_stored_form(found: Any, written: Any) -> bool:
             return bool(found == TYPES["datetime"](written).date())
         if isinstance(found, int | float | Decimal) and not isinstance(found, bool) and written is not None:
             rounded, exact = TYPES["decimal"](found), TYPES["decimal"](written)
+            if isinstance(found, float) and math.isclose(found, exact, rel_tol=1e-7):  # as close as a `real` gets
+                return True
             return bool(abs(rounded - exact) <= Decimal("0.5").scaleb(rounded.as_tuple().exponent))
     except (ValueError, TypeError, ArithmeticError):
         return False
     return False
+
+
+def is_stamp(found: Any, written: Any, changed_at: float) -> bool:
+    """Whether a target may have put the time of the write in place of a time, as a trigger on `updated_at` does."""
+    seconds = seconds_of(found)
+    if seconds is None or (written is not None and seconds_of(written) is None):
+        return False
+    return changed_at - DAY <= seconds <= time.time() + DAY  # it may be a date, or a local time
+
+
+def seconds_of(value: Any) -> float | None:
+    """Of a date or a time, or of text that is one; otherwise None."""
+    if not isinstance(value, date) and not (isinstance(value, str) and value[4:5] == "-"):
+        return None
+    try:
+        return float(TYPES["datetime"](value).timestamp())
+    except (ValueError, OverflowError):
+        return None
 
 
 def _same_items(one: list[Any] | dict[str, Any], other: Any) -> bool:

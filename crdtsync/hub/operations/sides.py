@@ -12,7 +12,8 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
-from crdtsync.hub.operations.sameness import same
+from crdtsync.hub.operations.sameness import is_stamp, is_stored_form, same
+from crdtsync.hub.operations.stamps import stamped
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pieces import Reference
 from crdtsync.hub.records.merged import Merged, Published
@@ -33,6 +34,7 @@ class Difference(NamedTuple):
     found: Any = None  # for "invalid", the reason
     expected: Any = None
     personal: bool = False
+    may_be_adapted: bool = False  # the target may have rounded, padded or stamped the value as it stored it
 
 
 def sides_of(routes: list[Route]) -> list[Side]:
@@ -64,6 +66,7 @@ class Side:
         self.route, self.flow, self.writer = route, route.flow, writer
         self.routes = [route, writer or route]
         self.names = [each.flow.name for each in self.routes]
+        self.adapted: set[str] = set()  # the fields of a target that are known to adapt values, which is no difference
 
     def key(self, event: Event) -> str:
         """Raises Invalid."""
@@ -89,9 +92,9 @@ class Side:
         return self.route.mapper.key_data(Spellings(work, self.route).of(location))
 
     def leaves_out(self, event: Event) -> bool:
-        """Whether the `where` of a flow that reads excludes the record."""
+        """Whether the `where` or the transform of a flow that reads excludes the record."""
         try:
-            return self.flow.inbound and not event.error and not self.route.mapper.matches(event.data)
+            return self.flow.inbound and not event.error and self.values(event) is None
         except Invalid:
             return False
 
@@ -111,7 +114,7 @@ class Side:
         records = map(read_published, rows)
         return [key for key, record in zip(keys, records, strict=True) if record.exists or record.values]
 
-    def doubtful(self, store: State, records: Records) -> Records:
+    def not_plainly_equal(self, store: State, records: Records) -> Records:
         """Those that need `differences`.  Most records are settled, and show that they agree without being expanded."""
         keys = [key for key, _ in records]
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
@@ -139,8 +142,25 @@ class Side:
         """Whether the system should have the record."""
         if not merged.version and merged.moved is not None:  # parked: a shop may have deleted it without a webhook
             return merged.moved.link == self.route.link_prefix and self.route.rules.history and link.ref is not None
-        flow = self.writer.flow if self.writer else None
-        return merged.exists and (link.exists or bool(flow and flow.creates and (flow.deletes or not link.known)))
+        if not merged.exists or link.exists or self.writer is None:
+            return merged.exists and link.exists
+        flow = self.writer.flow
+        return flow.creates and (flow.deletes or not link.known) and self._is_written(merged)
+
+    def _is_written(self, merged: Merged) -> bool:
+        """Whether the hub writes the record to the system.  A transform can drop it."""
+        if self.writer is None or not (mapper := self.writer.mapper).transforms_out:
+            return self.writer is not None
+        try:
+            return mapper.write(mapper.select(merged.values), merged.values) is not None
+        except (Invalid, ValueError):  # its delivery is a dead letter
+            return True
+
+    def _without_stamps(self, values: dict[str, Any], event: Event) -> dict[str, Any]:
+        if not self.flow.transform:
+            return values
+        names = stamped(values, lambda: self.values(event), event.data.values())
+        return {name: value for name, value in values.items() if name not in names}
 
     def differences(self, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
         try:
@@ -161,10 +181,11 @@ class Side:
             return [] if kept else [Difference("extra")]
         if not link.exists and self.writer is None:
             return [Difference("extra")]
-        fields, found = self.route.mapper.fields, []
+        fields, found, values = self.route.mapper.fields, [], self._without_stamps(values, event)
+        sent = self.writer.mapper.select(merged.values) if self.writer and self._is_written(merged) else {}
         present = replace(link, known=fields.comparable(key, values, link.known, merged.values), pending={})
         for name, value in values.items():
-            written = self.writer and self.writer.mapper.sends(name) and name in merged.values and not merged.held(name)
+            written = name in sent and not merged.held(name)
             expected = merged.values[name] if written else link.known.get(name)
             if not (present.has(name, expected) if written else present.known[name] == expected):
                 found.append(Difference("differing", name, value, expected, name in fields.personal))
@@ -184,7 +205,7 @@ class Side:
             values = self.values(event)
             if values is None or link.outside is not None:
                 return self._has_crossed_filter(values, link)
-            values = self.route.mapper.fields.comparable(key, values, link.known)
+            values = self.route.mapper.fields.comparable(key, self._without_stamps(values, event), link.known)
         except (Invalid, ValueError):
             return True  # it becomes a dead letter
         return not link.exists or any(link.known.get(name) != value for name, value in values.items())
@@ -215,7 +236,7 @@ class Target(Side):
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
         return [(Merged(*astuple(read_published(row))), Link()) for row in rows]
 
-    def doubtful(self, store: State, records: Records) -> Records:
+    def not_plainly_equal(self, store: State, records: Records) -> Records:
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), [key for key, _ in records])
         return [(key, event) for (key, event), row in zip(records, rows, strict=True) if not self._has(event, row)]
 
@@ -248,19 +269,20 @@ class Target(Side):
             pairs = {name: (get(event.data), get(data)) for name, get in getters.items()}
         else:
             pairs = {name: (event.data.get(name), value) for name, value in data.items()}
+        stamps = stamped(data, lambda: self._written(merged), merged.values.values()) if mapper.transforms_out else ()
         personal = mapper.fields.personal
         anywhere = bool(personal) and self.flow.pii and mapper.transforms_out  # a transform can move personal data
-        return [
-            Difference(
-                "differing",
-                name,
-                None if found is expressions.MISSING else found,
-                _in_short(expected),
-                anywhere or name in personal,
-            )
-            for name, (found, expected) in pairs.items()
-            if not same(found, expected)
-        ]
+        differences = []
+        for name, (found, expected) in pairs.items():
+            if name in stamps or same(found, expected):
+                continue
+            may_be_adapted = is_stored_form(found, expected) or is_stamp(found, expected, merged.version / 1e6)
+            if not (may_be_adapted and name in self.adapted):
+                shown, is_personal = None if found is expressions.MISSING else found, anywhere or name in personal
+                differences.append(
+                    Difference("differing", name, shown, _in_short(expected), is_personal, may_be_adapted)
+                )
+        return differences
 
     def obstacle(self, kind: str, merged: Merged) -> str:
         if kind == "invalid":

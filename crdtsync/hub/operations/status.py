@@ -125,7 +125,7 @@ def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: li
         polled_every = max((polled.get(system, 0) for system in sources), default=0)
         row["verification"] = health.verification_of(store, hub, flow)
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
-        if flow.name in gaps and row["direction"] == "in":
+        if flow.name in gaps:
             row["degraded"].append(f"Changes were lost. See: crdtsync hub conflicts show {gaps[flow.name]}")
 
 

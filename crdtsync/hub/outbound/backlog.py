@@ -23,6 +23,7 @@ from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd, ends_prefix
 from crdtsync.hub.logs.cursors import Cursor, Position
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_version
+from crdtsync.hub.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -34,6 +35,13 @@ AWAITED_MAX = 100_000  # records of which a flow remembers that it has passed ov
 class Due(NamedTuple):
     keys: list[str]
     more: bool  # further records are waiting
+
+
+def has_position(store: State, route: Route) -> bool:
+    """Whether the flow, as it is now, has run before."""
+    if cursors.load(store, route.flow.name, route.fingerprint) is not None:
+        return True
+    return any(info.name == consumer_name(route) for info in store.node.consumers(bucket=store.name))
 
 
 class Backlog:

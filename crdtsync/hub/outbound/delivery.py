@@ -18,7 +18,7 @@ from crdtsync.hub.connector import Result
 from crdtsync.hub.connector_faults import check_events
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues
-from crdtsync.hub.outbound.backlog import Backlog, Due
+from crdtsync.hub.outbound.backlog import Backlog, Due, has_position
 from crdtsync.hub.outbound.moves import Mover
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
@@ -56,6 +56,8 @@ class Delivery:
         self._size = min(flow.batch_size, max(1, int(flow.rate))) if flow.rate else flow.batch_size
         self._serving = False  # the last look at the operators' requests found some
         self._spans = _spans(pipeline, route)
+        # A new flow's first copy has no latency, however old its records are.
+        self._first_started = 0 if has_position(pipeline.state, route) else time.time()
         self.delivered_until = 0.0  # every change that was stored before this time is delivered or a dead letter
 
     # -- the pace
@@ -230,7 +232,8 @@ class Delivery:
             stats.count(name, "out", OUTCOMES[status], number)
         if not force:
             delivered = [item for item, result in zip(items, results, strict=True) if result.status == "ok"]
-            stats.latency(name, "total", [now - item.write.time for item in delivered])
+            times, first = [item.write.time for item in delivered], self._first_started
+            stats.latency(name, "total", [now - changed_at for changed_at in times if changed_at >= first])
 
 
 def _spans(pipeline: Pipeline, route: Route) -> DeliverySpans | None:

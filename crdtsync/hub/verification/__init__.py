@@ -8,13 +8,17 @@ the background within a budget.  After a gap, one runs at once and at full speed
 - A record that has vanished from a system counts as deleted only after a second look, and only in small numbers.
 - Many deletions, and whatever a restore has reverted, wait for a person.
 
-| module      | job                                                                   |
-|-------------|-----------------------------------------------------------------------|
-| `verifier`  | the thread of one system: chooses the next flow, and watches epochs   |
-| `budget`    | how long a pass rests between its steps                               |
-| `timing`    | how it waits for the changes that are in flight                       |
-| `passes`    | one pass: judges each mismatch, and counts                            |
-| `repairs`   | takes in missed edits, and has records delivered again                |
-| `attempts`  | remembers the differences that a repair has not cured                 |
-| `questions` | asks a person, and remembers the answer                               |
+| module        | job                                                                 |
+|---------------|---------------------------------------------------------------------|
+| `verifier`    | the thread of one system: chooses the next flow, and watches epochs |
+| `schedule`    | when a flow's next pass is due                                      |
+| `budget`      | how long a pass rests between its steps                             |
+| `timing`      | how it waits for the changes that are in flight                     |
+| `source_pass` | judges the mismatches of a system that the hub reads                |
+| `target_pass` | those of a system that it only writes to                            |
+| `passes`      | what the two share                                                  |
+| `repairs`     | takes in missed edits, and has records delivered again              |
+| `attempts`    | remembers the differences that a repair has not cured               |
+| `questions`   | asks a person, and remembers the answer                             |
+| `tally`       | counts what a pass finds                                            |
 """

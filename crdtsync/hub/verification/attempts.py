@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from crdtsync.hub.operations.comparison import Mismatch
 
-REMEMBERED_MAX = 200_000
+REMEMBERED_MAX = 200_000  # beyond this, every difference counts as new
 
 
 class Attempts:
-    """Of one flow.  A difference is the same as long as neither the record nor the system's values change."""
+    """Of one flow.  A difference is the same as long as the record does not change, and the same fields differ."""
 
     def __init__(self) -> None:
         self._before: dict[int, int] = {}
@@ -17,16 +17,16 @@ class Attempts:
     def begin_pass(self, *, afresh: bool) -> None:
         self._before, self._now = {} if afresh else self._now, {}
 
-    def passes_with(self, mismatch: Mismatch) -> int | None:
-        """Note a difference.  Returns in how many passes before it was there, or None if there is no room to tell."""
-        identity = hash((mismatch.key, mismatch.merged.version, repr(mismatch.differences)))
-        if len(self._now) >= REMEMBERED_MAX:
-            return None
+    def note(self, mismatch: Mismatch, *also: object) -> int:
+        """Returns in how many passes before this one the difference was there.  `also` tells it from others too."""
+        fields = tuple((each.kind, each.field) for each in mismatch.differences)
+        identity = hash((mismatch.key, mismatch.merged.version, fields, *also))
         passes = self._before.get(identity, 0)
-        self._now[identity] = passes + 1
+        if len(self._now) < REMEMBERED_MAX:
+            self._now[identity] = passes + 1
         return passes
 
 
-def is_worth_a_repair(passes: int | None) -> bool:
+def is_worth_a_repair(passes: int) -> bool:
     """After 0, 1, 2, 4, 8 and so on passes."""
-    return not passes or passes.bit_count() == 1
+    return passes.bit_count() <= 1

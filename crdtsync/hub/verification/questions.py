@@ -33,13 +33,13 @@ class Questions:
         self._reverted += len(keys)
         self._examples = [*self._examples, *keys[:EXAMPLES_MAX]][:EXAMPLES_MAX]
 
-    def about_vanished(self, keys: list[str], *, is_doubtful: bool) -> Answer:
+    def about_vanished(self, keys: list[str], *, is_proven: bool) -> Answer:
         """What to do about the records that a system no longer has.  Without an answer, they are held."""
         flow, earlier = self._flow, self._earlier
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
         is_many = len(keys) > flow.deletes_max or "held" in self._kinds
-        needs_a_person = is_many or is_doubtful or self._has_changed or earlier is not None
+        needs_a_person = is_many or not is_proven or self._has_changed or earlier is not None
         if not self.is_restore and not (flow.deletes and needs_a_person):
             return "follow"
         self._vanished = len(keys)

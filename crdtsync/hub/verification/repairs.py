@@ -25,8 +25,7 @@ class Repairs:
         self.has_queued = False  # deliveries, whose success only another pass can show
 
     @cached_property
-    def lettered(self) -> set[str]:
-        """The keys of the records that have a dead letter in this flow."""
+    def keys_with_dead_letters(self) -> set[str]:
         letters = self._pipeline.state.rows.items(state.DEAD_LETTERS)
         return {letter["key"] for _, letter in letters if letter["flow"] in self._side.names}
 

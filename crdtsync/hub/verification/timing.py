@@ -27,7 +27,7 @@ class Timing:
         go_on: Callable[[], None],
         pace: Pace | None,
     ) -> None:
-        self._worker, self._source, self._go_on, self._pace = worker, source, go_on, pace
+        self._worker, self._source, self.go_on, self._pace = worker, source, go_on, pace
         self._flow, self._delivery = flow, delivery
         self._polled_at = 0.0 if "poll" in source.workers else math.inf  # when the last poll that it asked for began
 
@@ -35,10 +35,10 @@ class Timing:
         """Call it after each step."""
         until = self._pace.end_step(used_quota=used_quota) if self._pace else 0
         self._worker.yield_to_critical()
-        self._go_on()
+        self.go_on()
         while (left := until - time.monotonic()) > 0:
             self._worker.sleep(min(left, WAKE))
-            self._go_on()
+            self.go_on()
         if self._pace:
             self._pace.begin_step()
 
@@ -57,8 +57,8 @@ class Timing:
             self._source.poll(self._worker)
         while not self.has_caught_up(moment):
             self._worker.sleep(WAKE / 10)
-            self._go_on()
-        self._go_on()
+            self.go_on()
+        self.go_on()
         if self._pace:
             self._pace.leave_out(time.monotonic() - began)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
 import time
 from collections.abc import Mapping
 
@@ -14,13 +13,19 @@ from crdtsync.hub import state
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues, verifications
-from crdtsync.hub.logs.verifications import OpenGap, Report
+from crdtsync.hub.logs.verifications import OpenGap, Question, Report
+from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.verification.attempts import Attempts
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.verification.budget import Budget, Pace
-from crdtsync.hub.verification.passes import Memory, Pass
+from crdtsync.hub.verification.passes import Job
+from crdtsync.hub.verification.schedule import Purpose, Schedule
+from crdtsync.hub.verification.source_pass import SourcePass
+from crdtsync.hub.verification.tally import Tally
+from crdtsync.hub.verification.target_pass import TargetPass
 from crdtsync.hub.verification.timing import Timing
 from crdtsync.hub.worker import WAKE, Worker
 
@@ -33,24 +38,8 @@ QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes q
 RETRY_SECONDS_MAX = 60.0
 
 
-class Interrupted(Exception):
+class Abandoned(Exception):
     """A pass was given up, and starts again later."""
-
-
-class Schedule:
-    """What the verifier keeps in memory about one flow."""
-
-    def __init__(self, side: Side, report: Report, every: float, delivery: Delivery | None) -> None:
-        self.side, self.flow, self.report, self.every, self.delivery = side, side.flow, report, every, delivery
-        self.memory = Memory()
-        self.due = (report.finished or report.since) + every if every else math.inf
-        self.confirms = False  # the next pass is to show that repairs have worked
-        self.hurries = False  # and they followed a gap
-        self.failures, self.retry_at = 0, 0.0
-        self.request = report.request  # an operator's last one
-        self.gap_seen: tuple[str, float] = ("", 0)  # the id of the open gap, and when the verifier first saw it
-        if report.error or report.drift:
-            self.due = 0
 
 
 class Verifier:
@@ -65,6 +54,9 @@ class Verifier:
             for side in sides_of(routes)
             if side.flow.name in source.verified
         ]
+        for route in routes:
+            if route.flow.name not in source.verified:
+                verifications.forget(self._store, route.flow.name)
         self._epochs_due = 0.0
         self.has_flows = bool(self._schedules)
         self.worker = Worker(pipeline, f"verify/{system}", self._run, system)
@@ -73,14 +65,17 @@ class Verifier:
         flow = side.flow
         report = verifications.begin_report(self._store, flow.name, side.route.fingerprint)
         every = default_every if flow.verify_every is None else flow.verify_every
+        if not every and (report.error or report.drift):  # no pass would ever clear them
+            verifications.store_report(self._store, flow.name, report := replace(report, error="", drift=0))
+        side.adapted.update(report.adapted)
         return Schedule(side, report, every, deliveries[side.writer.flow.name] if side.writer else None)
 
     # -- which flow is next
 
     def _run(self, worker: Worker) -> None:
         self._watch_epochs(is_idle=True)
-        for schedule in self._schedules:
-            self._take_request(schedule)
+        for schedule in filter(self._has_new_request, self._schedules):
+            schedule.take_request(self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name))
         now = time.time()
         due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
         chosen = self._most_urgent() or next(filter(self._is_ready, due), None)
@@ -93,12 +88,6 @@ class Verifier:
     def _has_new_request(self, schedule: Schedule) -> bool:
         return self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name) not in (None, schedule.request)
 
-    def _take_request(self, schedule: Schedule) -> None:
-        """The operator may have removed an obstacle, so all is tried again."""
-        if self._has_new_request(schedule):
-            schedule.request = self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name)
-            schedule.retry_at, schedule.confirms, schedule.memory.attempts = 0, False, Attempts()
-
     def _most_urgent(self) -> Schedule | None:
         return next((each for each in self._schedules if self._is_urgent(each) and self._is_ready(each)), None)
 
@@ -110,20 +99,17 @@ class Verifier:
         if gap is not None and (question is None or question.gap != gap.id):
             return self._has_calmed_down(schedule, gap)
         is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
-        return is_answered or schedule.hurries
+        return is_answered or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED
 
     def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
         """What is missing in the middle of a reload, or of a burst of deletions, is not what will be missing."""
-        if not {"emptied", "held"}.intersection(gap.kinds):
+        if not {"emptied", "held"}.intersection(gap.kinds) or schedule.seconds_since(gap.id) >= QUIET_WAIT_MAX:
             return True
-        if schedule.gap_seen[0] != gap.id:
-            schedule.gap_seen = gap.id, time.monotonic()
-        waited = time.monotonic() - schedule.gap_seen[1]
-        return self._source.gaps.quiet_for(schedule.flow) >= QUIET_SECONDS or waited >= QUIET_WAIT_MAX
+        return self._source.gaps.quiet_for(schedule.flow) >= QUIET_SECONDS
 
     def _is_ready(self, schedule: Schedule) -> bool:
         flow, delivery = schedule.flow, schedule.delivery
-        if time.monotonic() < schedule.retry_at or not self._is_running(schedule):
+        if schedule.is_backing_off or not self._is_running(schedule):
             return False
         gap = verifications.open_gap(self._store, flow.name)
         if gap is not None and not self._has_calmed_down(schedule, gap):
@@ -156,7 +142,7 @@ class Verifier:
                     if not is_idle:
                         continue
                     self.worker.disconnect()
-                    schedule.due = min(schedule.due, time.time()) if schedule.every else math.inf  # to report why
+                    schedule.advance()  # a pass reports the failure
         self._epochs_due = time.monotonic() + EPOCH_SECONDS
 
     def _note_epoch(self, schedule: Schedule, epoch: str) -> None:
@@ -178,59 +164,64 @@ class Verifier:
         def go_on() -> None:
             self._watch_epochs(is_idle=False)
             if self.worker.stopping or not self._is_running(schedule):
-                raise Interrupted
+                raise Abandoned
             if verifications.open_gap(self._store, flow.name) != gap:
-                raise Interrupted
+                raise Abandoned
             if not is_urgent and (self._most_urgent() or any(map(self._has_new_request, self._schedules))):
-                raise Interrupted
+                raise Abandoned
 
         pace = None if is_urgent else Pace(self._budget)
         timing = Timing(self.worker, flow, self._source, schedule.delivery, go_on, pace)
         try:
-            connector, report = self.worker.connector, schedule.report
-            done = Pass(self._pipeline, schedule.side, self._source, connector, timing, schedule.memory, gap, report)
-            done.run()
-            self._finish(schedule, done, gap, was_urgent=is_urgent)
-        except Interrupted:
+            connector, memory = self.worker.connector, schedule.memory
+            job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, gap, schedule.report)
+            current = SourcePass(job) if flow.inbound else TargetPass(job)
+            question = current.run()
+            to_confirm = current.repairs.has_queued and question is None
+            schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
+            self._finish(schedule, current.tally, question, gap)
+        except Abandoned:
             pass
         except errors.Closed:
             raise
-        except NotImplementedError:
-            self._give_up(schedule)
+        except NotImplementedError as error:
+            self._do_without(schedule, gap, str(error) or f"{flow.system} cannot list this flow's records.")
         except Exception as error:
             self._note_failure(schedule, self.worker.message_for(error))
         finally:
             self.worker.disconnect()
 
-    def _finish(self, schedule: Schedule, done: Pass, gap: OpenGap | None, *, was_urgent: bool) -> None:
-        flow, counts, before = schedule.flow, done.counts, schedule.report
-        question = done.questions.ask()
-        if counts.repaired:
-            log.warning("%s: verification repairs records that differed: %d", flow.name, counts.repaired)
-        schedule.confirms = done.repairs.has_queued and (gap is not None or not schedule.confirms) and question is None
-        schedule.hurries = schedule.confirms and was_urgent
-        schedule.due = time.time() + (0 if schedule.confirms else schedule.every or math.inf)
-        schedule.failures = 0
+    def _finish(self, schedule: Schedule, tally: Tally, question: Question | None, gap: OpenGap | None) -> None:
+        flow, before = schedule.flow, schedule.report
+        if tally.repaired:
+            log.warning("%s: verification repairs records that differed: %d", flow.name, tally.repaired)
         report = replace(
             before,
             has_changed=False,
             finished=time.time(),
-            records=counts.records,
-            different=counts.different,
-            drift=counts.drift,
-            foreign=counts.foreign,
-            example=counts.example,
-            repaired=before.repaired + counts.repaired,
+            records=tally.records,
+            different=tally.different,
+            drift=tally.drift,
+            foreign=tally.foreign,
+            example=tally.example,
+            repaired=before.repaired + tally.repaired,
+            adapted=sorted(schedule.side.adapted),
             question=question,
             error="",
+            unlisted="",
         )
         self._store_report(schedule, report)
+        if question is None:
+            self._close(flow, gap)
+        if report.request != schedule.request and schedule.purpose is not Purpose.CONFIRM_AT_FULL_SPEED:
+            self._store_report(schedule, replace(report, request=schedule.request))
+
+    def _close(self, flow: Flow, gap: OpenGap | None) -> None:
+        """Unless a further gap has come since."""
         with self._pipeline.lock:
-            if gap is not None and question is None and verifications.open_gap(self._store, flow.name) == gap:
+            if gap is not None and verifications.open_gap(self._store, flow.name) == gap:
                 self._store.rows.delete(state.GAPS + flow.name)
                 self._source.gaps.stop_watching(flow)
-        if report.request != schedule.request and not schedule.hurries:
-            self._store_report(schedule, replace(report, request=schedule.request))
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:
         if self.worker.stopping:
@@ -238,19 +229,19 @@ class Verifier:
         if message != schedule.report.error:
             log.warning("%s cannot be verified: %s", schedule.flow.name, message)
         self._store_report(schedule, replace(schedule.report, error=message, request=schedule.request))
-        schedule.due = 0
-        schedule.memory = Memory()  # the ranges may no longer fit the table
-        schedule.failures += 1
-        longest = RETRY_SECONDS_MAX if self.worker.connector.scans_cheaply else EVERY_OTHERWISE
-        schedule.retry_at = time.monotonic() + min(2.0 ** min(schedule.failures - 1, 20), longest)
+        schedule.after_failure(RETRY_SECONDS_MAX if self.worker.connector.scans_cheaply else EVERY_OTHERWISE)
 
-    def _give_up(self, schedule: Schedule) -> None:
-        """The connector cannot list this flow's records after all."""
-        name = schedule.flow.name
-        self._schedules.remove(schedule)
-        self._source.verified.discard(name)
-        self._store.logs.delete(state.VERIFIED + name)
-        self._store.rows.delete(state.GAPS + name)
+    def _do_without(self, schedule: Schedule, gap: OpenGap | None, reason: str) -> None:
+        """The connector cannot list this flow's records after all.  A target that has lost data gets all of them."""
+        flow = schedule.flow
+        if gap is not None and not flow.inbound and flow.repair and flow.backfill:
+            actions.backfill(self._store, flow.name, "out")
+        elif gap is not None:
+            flow_conflicts.open_about_gap(self._store, flow, gap.reason)
+        report = replace(schedule.report, unlisted=reason, error="", drift=0, question=None, request=schedule.request)
+        self._store_report(schedule, report)
+        self._close(flow, gap)
+        schedule.after_pass(to_confirm=False, was_urgent=False, had_gap=False)
 
     def _store_report(self, schedule: Schedule, report: Report) -> None:
         verifications.store_report(self._store, schedule.flow.name, report)

@@ -1,0 +1,70 @@
+"""When a flow's next pass is due, and why."""
+
+from __future__ import annotations
+
+import math
+import time
+from enum import Enum, auto
+
+from crdtsync.hub.logs.verifications import Report
+from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.verification.attempts import Attempts
+from crdtsync.hub.verification.passes import Memory
+
+
+class Purpose(Enum):
+    """Of the next pass, unless a gap, a request or an answer comes first."""
+
+    REGULAR = auto()
+    CONFIRM = auto()  # to show that the deliveries of a regular pass have worked
+    CONFIRM_AT_FULL_SPEED = auto()  # the same after an urgent pass
+
+
+class Schedule:
+    """What the verifier keeps in memory about one flow.  `every` is 0 if it has no regular passes."""
+
+    def __init__(self, side: Side, report: Report, every: float, delivery: Delivery | None) -> None:
+        self.side, self.flow, self.report, self.every, self.delivery = side, side.flow, report, every, delivery
+        self.memory = Memory()
+        self.purpose = Purpose.REGULAR
+        self.request = report.request  # an operator's last one
+        self.due = self._regular_turn(0 if report.error or report.drift else report.finished or report.since)
+        self._failures, self._retry_at = 0, 0.0
+        self._gap_id, self._gap_seen_at = "", 0.0
+
+    def _regular_turn(self, after: float) -> float:
+        return after + self.every if self.every else math.inf
+
+    @property
+    def is_backing_off(self) -> bool:
+        return time.monotonic() < self._retry_at
+
+    def seconds_since(self, gap_id: str) -> float:
+        """Since this was first asked for that gap."""
+        if gap_id != self._gap_id:
+            self._gap_id, self._gap_seen_at = gap_id, time.monotonic()
+        return time.monotonic() - self._gap_seen_at
+
+    def take_request(self, request: str) -> None:
+        """The operator may have removed an obstacle, so everything is tried again."""
+        self.request, self.purpose, self._retry_at = request, Purpose.REGULAR, 0
+        self.memory.attempts = Attempts()
+
+    def advance(self) -> None:
+        """Have the next regular pass run now."""
+        self.due = min(self.due, self._regular_turn(0))
+
+    def after_pass(self, *, to_confirm: bool, was_urgent: bool, had_gap: bool) -> None:
+        """What a confirmation finds is not confirmed again, or a repair that fails would never let the flow rest."""
+        if to_confirm and (had_gap or self.purpose is Purpose.REGULAR):
+            self.purpose, self.due = Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM, time.time()
+        else:
+            self.purpose, self.due = Purpose.REGULAR, self._regular_turn(time.time())
+        self._failures = 0
+
+    def after_failure(self, longest_wait: float) -> None:
+        self.memory = Memory()  # the ranges may no longer fit the table
+        self._retry_at = time.monotonic() + min(2.0 ** min(self._failures, 20), longest_wait)
+        self._failures += 1
+        self.advance()

@@ -1,0 +1,187 @@
+"""A pass over a system that the hub reads.  What it has, and the hub has not heard of, is an edit that was missed."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, deque
+from typing import NamedTuple
+
+from crdtsync.hub.logs.verifications import Question
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
+from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
+from crdtsync.hub.verification.questions import Questions
+
+WAITING_PAGES_MAX = 8  # whose mismatches wait for the stream, before the pass waits too
+DEFERRED_MAX = 500  # missed edits that wait for the end of the listing, which shows whether their keys are unique
+WRITE_DATING_SLACK = 5.0  # s by which a system may date the hub's write too early
+
+
+class _Suspects(NamedTuple):
+    """The mismatches of one page, before the stream has shown which of them are changes in flight."""
+
+    mismatches: list[Mismatch]
+    asked: float  # the page was read between these two times
+    answered: float
+    delivered_until: float  # before it was read
+
+
+class SourcePass(Pass):
+    def __init__(self, job: Job) -> None:
+        super().__init__(job)
+        self._questions = Questions(job.pipeline.state, job.side, job.gap, job.report)
+        self._missed: list[Mismatch] = []
+        self._outside: dict[str, Mismatch] = {}  # by key, a row that has left the flow's filter
+        self._outside_rows = Counter[str]()
+
+    def run(self) -> Question | None:
+        self._judge_listed()
+        self._judge_absent()
+        return self._questions.ask()
+
+    def _may_repair(self, mismatch: Mismatch) -> bool:
+        return (self._flow.repair or self._questions.answer != "") and not self._obstacle(mismatch)
+
+    # -- the records that the system has
+
+    def _judge_listed(self) -> None:
+        waiting: deque[_Suspects] = deque()
+        for page, mismatches, delivered_until in self._listed():
+            if page.keyless:
+                self.tally.add_drift(len(page.keyless), f"{page.keyless[0]} Correct it, or leave it out with `where`.")
+            if mismatches:
+                waiting.append(_Suspects(mismatches, page.asked, time.time(), delivered_until))
+            while waiting and (len(waiting) > WAITING_PAGES_MAX or self._timing.has_caught_up(waiting[0].answered)):
+                self._judge(waiting.popleft())
+        while waiting:
+            self._judge(waiting.popleft())
+        self.tally.records -= self.tally.foreign
+        if self._missed or self._outside:
+            self._take_deferred()
+
+    def _judge(self, suspects: _Suspects) -> None:
+        self._timing.catch_up(suspects.answered)
+        undelivered = []
+        for each in self._compare_again(suspects.mismatches):
+            assert each.event is not None
+            if not (self._flow.backfill or self._job.gap or _has_link(each)):
+                self.tally.foreign += 1
+            elif _has_later_state(each, suspects.asked):
+                continue
+            elif not self._is_missed(each):
+                undelivered += [] if may_be_under_way(each, suspects.delivered_until) else [each]
+            elif self._side.leaves_out(each.event):
+                self._outside[each.key] = each
+                self._outside_rows[each.key] += 1
+            else:
+                self._missed.append(each)
+        self._deliver_again(undelivered)
+        if len(self._missed) > DEFERRED_MAX:
+            self._take(self._missed)
+            self._missed = []
+
+    def _compare_again(self, mismatches: list[Mismatch]) -> list[Mismatch]:
+        """A record that was renamed meanwhile is left to the next pass."""
+        rows = [(self._side.key(each.event), each.event) for each in mismatches if each.event is not None]
+        keys, located = {each.key for each in mismatches}, self._side.located(self._job.pipeline.state, rows)
+        return self._comparison.compare([(key, event) for key, event in located if key in keys])
+
+    def _is_missed(self, mismatch: Mismatch) -> bool:
+        return mismatch.event is not None and self._side.is_news(mismatch.key, mismatch.event, mismatch.link)
+
+    def _take_deferred(self) -> None:
+        """Of several rows with one key, only one may be inside the flow's filter.  Two would take turns for ever."""
+        repeats = self._comparison.repeated_keys()
+
+        def rows_inside(key: str) -> int:
+            return 1 + repeats[key] - self._outside_rows[key]
+
+        missed, ambiguous = [each for key, each in self._outside.items() if rows_inside(key) < 1], set()
+        for each in self._missed:
+            if rows_inside(each.key) <= 1 or each.link.outside is not None:
+                missed.append(each)
+            else:
+                ambiguous.add(each.key)
+        for key in sorted(ambiguous):
+            self.tally.add_drift(1, f"{self._flow.entity}:{key} has several rows. Make the flow's `key` unique.")
+        self._take(missed)
+
+    def _take(self, missed: list[Mismatch]) -> None:
+        """Merge the rows as edits, unless a restore has reverted them."""
+        self._timing.go_on()
+        versions = {each.key: each.link.version for each in missed}  # one that has had an event since is left alone
+        missed = [each for each in self._compare_again(missed) if each.link.version == versions[each.key]]
+        self.repairs.take([each.event for each in missed if each.event and not each.differences])  # echoes were lost
+        missed = [each for each in missed if each.differences]
+        if self._questions.is_restore and self._questions.answer != "follow":
+            missed = self._without_reverted(missed)
+        # A row that the hub refuses becomes a dead letter, and one of those is enough.
+        attempts = self._job.memory.attempts
+        is_new = [not attempts.note(each, repr(each.differences)) for each in missed]
+        taken = [each for each, new in zip(missed, is_new, strict=True) if new and self._may_repair(each)]
+        self.repairs.take([each.event for each in taken if each.event])
+        left = [each for each in self._compare_again(missed) if self._is_missed(each)]
+        self.tally.add_repaired(len(missed) - len(left))
+        for each in left:
+            self.tally.add_drifted(each, self._obstacle(each) if each.differences else "")
+
+    def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
+        """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
+        reverted = [each for each in missed if _has_link(each) and not self._obstacle(each)]
+        if self._questions.answer == "keep":
+            self.repairs.overrule(reverted)
+        else:
+            self._questions.hold_reverted([each.key for each in reverted])
+            self.tally.different += len(reverted)
+        return [each for each in missed if not _has_link(each) or self._obstacle(each)]
+
+    # -- the records that it lacks
+
+    def _judge_absent(self) -> None:
+        keys = []
+        for mismatches in self._comparison.absent():
+            keys += [each.key for each in mismatches if each.link.exists]
+            undelivered = [each for each in mismatches if not each.link.exists]
+            self._deliver_again([each for each in undelivered if not may_be_under_way(each, self._delivered_at_start)])
+        if keys:
+            self._timing.catch_up(time.time())  # their deletions may be on the way
+        vanished = {
+            each.key: Vanished(each.link.version, each.link.ref)
+            for some in chunks(keys, KEYS_AT_ONCE)
+            for each in self._comparison.expected(some)
+            if each.link.exists
+        }
+        if vanished:
+            self._judge_vanished(vanished)
+
+    def _judge_vanished(self, vanished: dict[str, Vanished]) -> None:
+        comparison, tally, flow = self._comparison, self.tally, self._flow
+        is_proven = comparison.read > 0 and not comparison.may_be_keyless() and self._job.connector.proves_absence(flow)
+        answer = self._questions.about_vanished(list(vanished), is_proven=is_proven)
+        if answer == "keep":
+            for keys in chunks(vanished, KEYS_AT_ONCE):
+                self.repairs.overrule(comparison.expected(keys))
+            return
+        tally.records += len(vanished)
+        if not answer:
+            tally.different += len(vanished)
+        elif not (flow.repair or self._questions.answer):
+            tally.add_drift(len(vanished), f"{flow.entity}:{next(iter(vanished))} is missing.")
+        else:
+            for events in comparison.deletions(vanished):
+                self._timing.catch_up(time.time())  # a gap that this shows ends the pass
+                self.repairs.take(events)
+                tally.add_repaired(sum(event.deleted for event in events))
+
+
+def _has_link(mismatch: Mismatch) -> bool:
+    """Whether the hub knows that the system has had the record."""
+    return bool(mismatch.link.known or mismatch.link.pending)
+
+
+def _has_later_state(mismatch: Mismatch, asked: float) -> bool:
+    """Whether the hub has heard of a later state of the record since the system was read."""
+    event, link = mismatch.event, mismatch.link
+    assert event is not None
+    version = event.time if event.version is None else event.version
+    return bool(link.version > version and link.synced + WRITE_DATING_SLACK >= asked)

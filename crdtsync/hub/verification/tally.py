@@ -1,0 +1,45 @@
+"""Counts what a pass finds."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from crdtsync.hub.operations.comparison import Mismatch
+
+DESCRIPTIONS = {
+    "missing": "is missing.",
+    "extra": "should not be there, or is unknown to the hub.",
+    "differing": "differs in `{0.field}`.",
+    "invalid": "is invalid: {0.found}",
+}
+
+
+@dataclass
+class Tally:
+    """`verifications.Report` explains the counts."""
+
+    entity: str
+    redact: Callable[[str], str]
+    records: int = 0
+    different: int = 0
+    drift: int = 0
+    foreign: int = 0
+    repaired: int = 0
+    example: str = ""
+
+    def add_drift(self, number: int, example: str) -> None:
+        self.different += number
+        self.drift += number
+        self.example = self.example or self.redact(example)[:500]
+
+    def add_drifted(self, mismatch: Mismatch, obstacle: str) -> None:
+        """`obstacle` is why it cannot be repaired, if that is known."""
+        name = "a record that was forgotten" if mismatch.merged.erased else f"{self.entity}:{mismatch.key}"
+        what = [DESCRIPTIONS[each.kind].format(each) for each in mismatch.differences[:1]]
+        self.add_drift(1, " ".join([name, *what, obstacle]).strip())
+
+    def add_repaired(self, number: int) -> None:
+        """Differences that are known to be gone."""
+        self.different += number
+        self.repaired += number
