@@ -80,12 +80,5 @@ def begin_report(store: State, flow: str, fingerprint: str) -> Report:
     return report
 
 
-def forget(store: State, flow: str) -> None:
-    """The flow is not verified any more."""
-    if store.logs.get(state.VERIFIED + flow) is not None:
-        store.rows.delete(state.GAPS + flow)
-        store.logs.delete(state.VERIFIED + flow)
-
-
 def store_report(store: State, flow: str, report: Report) -> None:
     store.logs.put(state.VERIFIED + flow, msgspec.to_builtins(report))

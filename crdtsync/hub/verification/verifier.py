@@ -56,10 +56,18 @@ class Verifier:
         ]
         for route in routes:
             if route.flow.name not in source.verified:
-                verifications.forget(self._store, route.flow.name)
+                self._forget(route.flow.name)
         self._epochs_due = 0.0
         self.has_flows = bool(self._schedules)
         self.worker = Worker(pipeline, f"verify/{system}", self._run, system)
+
+    def _forget(self, flow: str) -> None:
+        """The flow is not verified, but may have been."""
+        if (report := self._store.logs.get(state.VERIFIED + flow)) is not None:
+            if report["question"] is not None:
+                flow_conflicts.lapse(self._store, report["question"]["conflict"], "The flow is no longer verified.")
+            self._store.rows.delete(state.GAPS + flow)
+            self._store.logs.delete(state.VERIFIED + flow)
 
     def _schedule_for(self, side: Side, deliveries: Mapping[str, Delivery], default_every: float) -> Schedule:
         flow = side.flow
