@@ -434,29 +434,42 @@ def test_personal_data_stays_masked_and_encrypted_and_forget_erases_it(hub, syst
         assert plan.is_empty
 
 
+@pytest.fixture
+def small_cache_node(tmp_path):
+    """The store's cache of rows would count as memory of the plan."""
+    with crdtsync.open(tmp_path / "node", cache_bytes_max=2 << 20) as node:
+        yield node
+
+
 @pytest.mark.long
-def test_a_large_undo_is_planned_in_bounded_memory(world):
-    w, count = world(), 30_000
+@pytest.mark.timeout(900)
+def test_a_large_undo_is_planned_in_bounded_memory(small_cache_node, hub, systems):
+    def world():
+        return World(lambda text: hub(text, node=small_cache_node), systems)
+
+    w, count = world(), 10_000
 
     def write_all(price):
         for number in range(count):
-            w.erp.put(f"K{number}", price=price, text=f"{price}" * 500)
+            w.erp.put(f"K{number}", price=price, text=f"{price}" * 1500)
         until_delivered(price)
         return w.settle()
 
     def until_delivered(price):
-        for number in range(0, count, 1000):
+        for number in range(99, count, 100):
             for name in ("erp", "shop", "cache"):
                 until(lambda name=name, number=number: w.systems[name].get(f"K{number}", "price") == price)
 
     since = write_all(5)
     write_all(0)
+    w.running.stop()  # its threads would count too
     tracemalloc.start()
     with undo.plan(w.store, Selection(system="erp", since=since)) as plan:
         peak = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
+        assert peak < 15 << 20  # the old and new texts alone have 30 MB
+        w = world()
         assert undo.execute(w.store, plan, by="dana", wait=600)["fields"] == 2 * count
-    assert peak < 15 << 20  # the old and new texts alone have 30 MB
     until_delivered(5)
     w.settle()
     assert {record["price"] for name in ("erp", "shop") for record in w.systems[name].records.values()} == {5}
