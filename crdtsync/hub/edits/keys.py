@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits import aliases
 from crdtsync.hub.edits.overlaps import Overlaps, has_survived, is_news, likeliest, note_survivor
-from crdtsync.hub.links.edit import EXISTS, Snapshot
+from crdtsync.hub.links.edit import EXISTS, Snapshot, Version
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.merge.renaming import Renamer
 from crdtsync.hub.pages import Arrival, Invalid, Reading
@@ -56,6 +56,8 @@ class KeyReader:
         event = reading.arrival.event
         if reading.key is None:
             return self._placed(work, aliases.keys_under(work, self._route, event) if event.aliases else [])
+        if self._is_about_an_earlier_row(work, reading.key, reading.arrival):
+            return Located([])
         if self.is_ordinary(work, reading):
             return Located([reading.key])
         old_key = reading.old_key and Spellings(work, self._route).key_of(reading.old_key)
@@ -101,6 +103,22 @@ class KeyReader:
             self._renamer.discard(work, parked)
 
     # -- rows that keep their keys
+
+    def _is_about_an_earlier_row(self, work: Work, key: str, arrival: Arrival) -> bool:
+        """Whether an event is read again after its row has left, and would meet a record that the hub is creating."""
+        last = self._last_change(work, arrival) if self._route.two_way else None
+        if last is None or arrival.version >= last:
+            return False
+        records = work.records(self._entity, Places(work, self._route).records_at(key))
+        return all(each.merged.exists and not self._link(work, each.key).known.get(EXISTS) for each in records)
+
+    def _last_change(self, work: Work, arrival: Arrival) -> Version:
+        """All events of an exact log before this version have been applied.  None if that is not known."""
+        return Places(work, self._route).last_change if self._route.exact and arrival.origin.kind == "stream" else None
+
+    def _is_repeat(self, work: Work, arrival: Arrival) -> bool:
+        last = self._last_change(work, arrival)
+        return last is not None and bool(arrival.version <= last)
 
     def _unspelled(self, work: Work, reading: Reading, spelled: str, old_key: str | None) -> str:
         """The key as the hub has written it.  The echo of a creation or a move may be the first to show a spelling."""
@@ -161,7 +179,7 @@ class KeyReader:
             work.flush(atomic=True)
         if place.doomed or event.deleted or event.erase or reading.filtered or (place.awaits and event.current):
             return Located([])
-        if event.own or places.has_changed_since(reading.arrival.version):
+        if event.own or self._is_repeat(work, reading.arrival):
             return Located([])
         if not self._route.moves_rows:  # a system that cannot report renames has followed this one
             work.flush()
@@ -202,7 +220,7 @@ class KeyReader:
         if known:
             is_unchanged = any(places.system_key(each) == key for each in known)
             return None if is_unchanged else known[-1]
-        if not old_key or old_key == key:
+        if not old_key or old_key == key or self._is_repeat(work, reading.arrival):
             return None
         if places.get(old_key).doomed:
             work.flush()

@@ -117,15 +117,15 @@ class Places:
         """Where the system has a record, or would get it.  None while another row is in that place."""
         return self.get(key).location or (key if key in self.records_at(key) else None)
 
-    def has_changed_since(self, version: Version) -> bool:
-        """Whether a row has left its key later in the system's log.  An event of this version is then a repeat."""
-        last = self._work.cached(self._last_change)
-        return last is not None and bool(version < last)
+    @property
+    def last_change(self) -> Version:
+        """The version in the system's log in which a row last left its key, or None."""
+        return self._work.cached(self._last_change)
 
     # -- changing
 
     def note_change(self, version: Version) -> None:
-        if not self.has_changed_since(version):
+        if self.last_change is None or version > self.last_change:
             self._work.late[self._last_change] = version
 
     def put(self, key: str, place: Place) -> None:

@@ -98,7 +98,7 @@ def test_a_shops_new_skus_reach_the_same_rows(hub, erp, store):
 def test_a_product_takes_the_sku_of_one_that_vanished_without_an_event(hub, erp):
     with WooCommerceStandIn() as shop:
         store = WooCommerce(shop)
-        running = start(hub, erp, store, "both", "verify_every = 0.2\n")
+        start(hub, erp, store, "both", "verify_every = 0.2\n")
         shop.shop.purge(shop.shop.skus["B"])
         store.rename("A", "B")
         until(lambda: erp.run("SELECT * FROM products") == [("B", "Lamp", "lamp")], SECONDS)
