@@ -19,7 +19,7 @@ def hub_file(schedule, systems):
         lines += [f"[systems.{name}]", *_settings(system.settings)]
     for table in TABLES:
         flow = {**table._asdict(), "name": table.flow, "resource": table.entity, "latency_max": 0}
-        flow["verify_every"] = 1 if table in schedule.verified_often else 0
+        flow |= {"breaker_pause": 1, "verify_every": 1 if table in schedule.verified_often else 0}
         if table.is_read:
             flow["deletes_max"] = DELETES_MAX
         if table.system == "cache":

@@ -83,7 +83,12 @@ class Schedule:
         self.rounds = [self._round() for _ in range(rounds_of(seed))]
         # The other flows are verified only after gaps, so a gap that goes unnoticed fails the test.
         self.verified_often = {table for table in TABLES if self._random.random() < 0.5}
-        self.verified_often |= {step.table for step in self.steps() if step.action == "edit_by_hand"}
+        self.verified_often |= {step.table for step in self.steps() if self._leaves_no_gap(step)}
+
+    def _leaves_no_gap(self, step):
+        """SQLite empties a target by DELETE, which is an edit by hand like any other."""
+        empties = step.action in ("truncate", "truncate_and_reload") and not step.table.is_read
+        return step.action == "edit_by_hand" or (empties and self.kinds[step.system] == "sqlite")
 
     def steps(self):
         return [step for round in self.rounds for step in (round.loss, *round.steps) if step]

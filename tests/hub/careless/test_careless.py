@@ -13,7 +13,7 @@ from tests.hub.careless.trial import Trial
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.redis import redis_server  # noqa: F401
 
-QUICK = (0, 1)
+QUICK = (3, 37, 51)
 
 
 def seeds():
@@ -27,6 +27,13 @@ def seeds():
 def hosts():
     with closing(Host()) as erp, closing(Host()) as mirror:
         yield {"erp": erp, "mirror": mirror}
+
+
+def test_the_quick_seeds_have_every_action():
+    def actions(seeds):
+        return {step.action for seed in seeds for step in Schedule(seed).steps()}
+
+    assert actions(QUICK) == actions(range(100))
 
 
 @pytest.mark.slow
