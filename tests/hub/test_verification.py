@@ -473,6 +473,27 @@ def test_the_hubs_write_to_a_row_does_not_undo_an_edit_in_a_gap(start, systems):
     until(lambda: erp.get("01") == branch.get("01") == {"id": "01", "name": "Desk", "price": 60})
 
 
+def test_an_edit_in_a_gap_is_found_although_the_hub_writes_to_the_row_during_the_pass(start, systems, monkeypatch):
+    running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
+    branch.put("01", price=50)
+    settle(running, systems)
+    erp.put("02", price=7)  # so that the pass reads at a later version
+    erp.records["", "01"]["price"] = 60
+    read_range = Database.read_range
+
+    def read_then_write(self, *arguments):
+        found = read_range(self, *arguments)
+        if self.system.name == "erp" and branch.get("01", "name") != "Desk":
+            branch.put("01", name="Desk")
+            until(lambda: erp.get("01", "name") == "Desk")
+        return found
+
+    monkeypatch.setattr(Database, "read_range", read_then_write)
+    report_gap(erp, "lost")
+    until(lambda: erp.get("01") == branch.get("01") == {"id": "01", "name": "Desk", "price": 60})
+    await_healthy(running)
+
+
 @pytest.mark.parametrize("system_name", ["erp", "cache"])
 def test_large_values_are_verified_and_repaired(start, systems, system_name):
     running, first, second = start(), "a" * 300_000, "b" * 300_000

@@ -6,6 +6,7 @@ import time
 from collections import Counter, deque
 from typing import NamedTuple
 
+from crdtsync.hub.links.edit import Version
 from crdtsync.hub.logs.verifications import Question
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
@@ -66,7 +67,7 @@ class SourcePass(Pass):
             assert each.event is not None
             if not (self._flow.backfill or self._job.gap or _has_link(each)):
                 self.tally.foreign += 1
-            elif _has_later_state(each, suspects.asked):
+            elif _has_later_state(each, suspects.asked) and not _has_unheard_field(each):
                 continue
             elif not self._is_missed(each):
                 undelivered += [] if may_be_under_way(each, suspects.delivered_until) else [each]
@@ -110,7 +111,9 @@ class SourcePass(Pass):
         """Merge the rows as edits, unless a restore has reverted them."""
         self._timing.go_on()
         versions = {each.key: each.link.version for each in missed}  # one that has had an event since is left alone
-        missed = [each for each in self._compare_again(missed) if each.link.version == versions[each.key]]
+        missed = self._compare_again(missed)
+        missed = [each for each in missed if each.link.version == versions[each.key] or _has_unheard_field(each)]
+        partly = {each.key for each in missed if each.link.version > _version_of(each) and _has_unheard_field(each)}
         self.repairs.take([each.event for each in missed if each.event and not each.differences])  # echoes were lost
         missed = [each for each in missed if each.differences]
         if self._questions.is_restore and self._questions.answer != "follow":
@@ -121,6 +124,7 @@ class SourcePass(Pass):
         taken = [each for each, new in zip(missed, is_new, strict=True) if new and self._may_repair(each)]
         self.repairs.take([each.event for each in taken if each.event])
         left = [each for each in self._compare_again(missed) if self._is_missed(each)]
+        left = [each for each in left if each.key not in partly or _has_unheard_field(each)]
         self.tally.add_repaired(len(missed) - len(left))
         for each in left:
             self.tally.add_drifted(each, self._obstacle(each) if each.differences else "")
@@ -181,7 +185,19 @@ def _has_link(mismatch: Mismatch) -> bool:
 
 def _has_later_state(mismatch: Mismatch, asked: float) -> bool:
     """Whether the hub has heard of a later state of the record since the system was read."""
-    event, link = mismatch.event, mismatch.link
+    link = mismatch.link
+    return bool(link.version > _version_of(mismatch) and link.synced + WRITE_DATING_SLACK >= asked)
+
+
+def _has_unheard_field(mismatch: Mismatch) -> bool:
+    """Whether a field differs that the later events have left out.  The link takes just that from the older row."""
+    versions, version = mismatch.link.versions, _version_of(mismatch)
+    return any(each.field in versions and versions[each.field] < version for each in mismatch.differences)
+
+
+def _version_of(mismatch: Mismatch) -> Version:
+    event = mismatch.event
     assert event is not None
     version = event.time if event.version is None else event.version
-    return bool(link.version > version and link.synced + WRITE_DATING_SLACK >= asked)
+    assert version is not None
+    return version
