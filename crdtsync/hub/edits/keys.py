@@ -1,48 +1,33 @@
-"""Finds the records that an event is about, and renames one whose key the event has changed.
+"""Finds the records that an event is about, and whether it has changed the key of one.
 
 An event has the system's key.  That can be another spelling of the record's key, or a key that the record has left in
-the hub; see `records/spellings.py` and `records/places.py`.
-
-A rename touches several records, so it is an atomic unit of work of its own: the page is committed up to the event, and
-goes on afterwards.  Where the hub cannot rename, the old key is deleted and the new one created.
+the hub; see `records/spellings.py` and `records/places.py`.  Where the hub cannot rename a record, it deletes the old
+key and creates the new one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits import aliases
-from crdtsync.hub.edits.overlaps import Overlaps, has_survived, is_news, likeliest, note_survivor
-from crdtsync.hub.links.edit import EXISTS, Snapshot, Version
+from crdtsync.hub.edits.key_changes import KeyChanges, Located
+from crdtsync.hub.edits.overlaps import Overlaps, has_survived, is_news, likeliest
+from crdtsync.hub.links.edit import EXISTS, Version
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.merge.renaming import Renamer
 from crdtsync.hub.pages import Arrival, Invalid, Reading
-from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spelling import plain_form
 
 
-class Located(Struct, gc=False):
-    keys: list[str]  # of the records that get the event's snapshot
-    replaced: list[str] = []  # of records whose rows have left, where that is no rename
-    rest: tuple[str, Snapshot] | None = None  # another row, which is alone under the old key now
-    refusal: Invalid | None = None  # why the record has not got its new key
-    is_placed: bool = False  # the event is about places, so a deletion needs `KeyReader.finish`
-    is_renamed: bool = False
-
-
 class KeyReader:
     """Of one flow."""
 
-    def __init__(self, route: Route, routes: Sequence[Route], overlaps: Overlaps) -> None:
+    def __init__(self, route: Route, changes: KeyChanges, overlaps: Overlaps) -> None:
         self._route, self._entity, self._overlaps = route, route.flow.entity, overlaps
-        self._renamer = Renamer(route, routes)
+        self._changes = changes
 
     def is_ordinary(self, work: Work, reading: Reading) -> bool:
         """Whether the event's key is simply its record's."""
@@ -74,33 +59,11 @@ class KeyReader:
         else:
             located = self._unchanged(work, known, key) if known else self._at(work, reading, key)
         if old_key and old_key != key and not located.is_renamed:
-            self._complete(work, reading.arrival, old_key, key)
+            self._changes.complete(work, reading.arrival, old_key, key)
         if event.aliases and located.keys and (known or not reading.filtered):
             location = Places(work, self._route).system_key(located.keys[0])
             aliases.note_aliases(work, self._route, location or key, event)
         return located
-
-    def finish(self, work: Work, reading: Reading, located: Located) -> None:
-        """Call it once the records have the snapshot of a deletion.  It commits the unit of work."""
-        places, locations = Places(work, self._route), []
-        for key in located.keys:
-            record, location = work.record(self._entity, key), places.system_key(key)
-            if location is not None and not self._link(work, key).known.get(EXISTS):
-                places.release(key)
-                self._note_departure(work, location, reading.arrival)
-                if places.get(location).records or self._link(work, location).exists:
-                    note_survivor(self._route, work.record(self._entity, location), reading.arrival)
-                if is_parking_key(key) and self._route.flow.deletes and not reading.arrival.event.own:
-                    self._discard_if_ours(work, record.key)
-                locations.append(location)
-        work.flush(atomic=True)
-        for location in locations:
-            self._return_parked(work, location, reading.arrival)
-
-    def _discard_if_ours(self, work: Work, key: str) -> None:
-        parked = work.record(self._entity, key)
-        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
-            self._renamer.discard(work, parked)
 
     # -- rows that keep their keys
 
@@ -150,7 +113,7 @@ class KeyReader:
         """The record whose row has this key."""
         places, arrival = Places(work, self._route), reading.arrival
         if arrival.event.deleted and has_survived(work, self._route, work.record(self._entity, key), arrival):
-            self._complete(work, arrival, key)
+            self._changes.complete(work, arrival, key)
             return Located([])
         records = places.records_at(key)
         if not records:
@@ -160,7 +123,7 @@ class KeyReader:
             return self._let_go(work, chosen, arrival)
         was_refused = chosen != key and reading.old_key == chosen and places.get(key).claimed
         if was_refused and (arrival.origin.attempts or arrival.version >= self._link(work, chosen).version):
-            return self._rename(work, reading, chosen, key)
+            return self._changes.rename(work, reading, chosen, key) or Located([])
         return self._placed(work, [chosen])
 
     def _likeliest(self, work: Work, reading: Reading, keys: list[str]) -> str:
@@ -175,7 +138,7 @@ class KeyReader:
         if place.doomed and event.deleted:
             work.flush()
             places.finish_move(key, "")
-            self._note_departure(work, key, reading.arrival)
+            self._changes.note_departure(work, key, reading.arrival)
             work.flush(atomic=True)
         if place.doomed or event.deleted or event.erase or reading.filtered or (place.awaits and event.current):
             return Located([])
@@ -211,7 +174,7 @@ class KeyReader:
         if move is not None and (old_key == origin or (move.version is not None and arrival.version >= move.version)):
             work.flush()
             places.finish_move(origin, key)
-            self._note_departure(work, origin, arrival)
+            self._changes.note_departure(work, origin, arrival)
             work.flush(atomic=True)
 
     def _changed_row(self, work: Work, reading: Reading, key: str, old_key: str | None, known: list[str]) -> str | None:
@@ -239,12 +202,14 @@ class KeyReader:
         is_placed = Places(work, route).is_moving(record_key)
         can_rename = work.entity(self._entity).layout.renames and not route.flow.dry_run
         if is_placed and (record_key == key or arrival.event.own or not can_rename):
-            return self._relocate(work, arrival, record_key, key)
+            return self._changes.relocate(work, arrival, record_key, key)
         if not can_rename or (rest is not None and not rest.is_newcomer) or self._is_overtaken(work, key, arrival):
             return self._replace(work, reading, record_key, key)
         if arrival.event.own and route.moves_rows:  # the hub's move has met another row than it was meant for
-            return self._relocate(work, arrival, record_key, key)
-        located = self._rename(work, reading, record_key, key)
+            return self._changes.relocate(work, arrival, record_key, key)
+        located = self._changes.rename(work, reading, record_key, key)
+        if located is None:
+            return self._replace(work, reading, record_key, key)
         if rest is not None and located.keys == [key]:
             self._overlaps.forget(work.record(self._entity, record_key))
             located.rest = (record_key, rest.snapshot)
@@ -265,98 +230,6 @@ class KeyReader:
             work.flush(atomic=True)
         located = self._at(work, reading, key)
         return replace(located, replaced=[record_key], is_placed=False)
-
-    def _relocate(self, work: Work, arrival: Arrival, record_key: str, key: str) -> Located:
-        """The row has a new key, and the record keeps the one that it has."""
-        work.flush()
-        location = self._note_new_location(work, arrival, record_key, key)
-        work.flush(atomic=True)
-        self._return_parked(work, location, arrival)
-        return Located([record_key])
-
-    def _rename(self, work: Work, reading: Reading, record_key: str, key: str) -> Located:
-        arrival, places = reading.arrival, Places(work, self._route)
-        self._merge_first(work, arrival, record_key, key)
-        record, holder = work.record(self._entity, record_key), work.record(self._entity, key)
-        if holder.merged.erased or not (record.merged.exists or is_parking_key(record_key)):
-            return self._replace(work, reading, record_key, key)
-        if holder.merged.exists and self._link(work, key).exists and places.system_key(key) == key:
-            self._renamer.move(work, holder, parking_key(key, holder.merged.version), arrival)
-        location = self._note_new_location(work, arrival, record_key, key)
-        if holder.merged.exists:
-            places.put(key, replace(places.get(key), claimed=True))
-            located = Located([record_key], refusal=self._collision(record_key, key))
-        else:
-            self._renamer.move(work, record, key, arrival)
-            located = Located([key], is_renamed=True)
-        work.flush(atomic=True)
-        if is_parking_key(record_key):
-            work.record(self._entity, key).touch(None)  # with what other systems have edited meanwhile
-        self._return_parked(work, location, arrival)
-        return located
-
-    def _merge_first(self, work: Work, arrival: Arrival, record_key: str, key: str) -> None:
-        """Commit the page so far, services' edits of both keys, and the deletion of a row that was overwritten."""
-        holder, link = work.record(self._entity, key), self._link(work, key)
-        if arrival.event.replaces and link.exists and Places(work, self._route).system_key(key) == key:
-            holder.touch(link.observe(self._route.rules, {EXISTS: False}, arrival.version, arrival.time) or ())
-            holder.caused_by(arrival, self._route.flow.system)
-            holder.dirty[self._route.link_prefix] = self._route.rules
-        holder.touch(())
-        work.record(self._entity, record_key).touch(())
-        work.flush()
-
-    def _collision(self, record_key: str, key: str) -> Invalid:
-        system = self._route.flow.system
-        advice = "The hub gives the row its old key back" if self._route.moves_rows else "The record keeps its old key"
-        then = "change the key again" if self._route.moves_rows else "replay this letter"
-        return Invalid(
-            f"{system} has changed the key {record_key!r} to {key!r}, which belongs to a record of another system. "
-            f"{advice}. Delete or rename the other record, and then {then}."
-        )
-
-    def _note_new_location(self, work: Work, arrival: Arrival, record_key: str, key: str) -> str:
-        """Returns the key that the row has left."""
-        places = Places(work, self._route)
-        location = places.system_key(record_key) or record_key
-        places.relocate(record_key, key)
-        self._advance(work, record_key, arrival)
-        self._note_departure(work, location, arrival)
-        return location
-
-    def _note_departure(self, work: Work, location: str, arrival: Arrival) -> None:
-        """Earlier events under a key that a row has left must not reach another record when they are read again."""
-        places = Places(work, self._route)
-        if self._route.exact and arrival.origin.kind == "stream":
-            places.note_change(arrival.version)
-        for key in places.records_at(location):
-            self._advance(work, key, arrival)
-
-    def _advance(self, work: Work, key: str, arrival: Arrival) -> None:
-        link = self._link(work, key)
-        if not self._route.rules.history and link.version < arrival.version:
-            link.version = arrival.version
-            work.record(self._entity, key).dirty[self._route.link_prefix] = self._route.rules
-
-    def _complete(self, work: Work, arrival: Arrival, *keys: str) -> None:
-        """The event may be read again because the hub stopped just after it had moved a record."""
-        if not arrival.event.own:
-            self._return_parked(work, keys[0], arrival)
-            for record in work.records(self._entity, list(keys)):
-                if record.merged.exists:
-                    record.touch(None)
-
-    def _return_parked(self, work: Work, location: str, arrival: Arrival) -> None:
-        """A parked record gets its key back if the row that took the key has gone again."""
-        records = Places(work, self._route).records_at(location)
-        if not records or not all(map(is_parking_key, records)) or work.record(self._entity, location).merged.exists:
-            return
-        work.flush()
-        parked = work.record(self._entity, records[-1])
-        if parked.merged.moved is not None and parked.merged.moved.link == self._route.link_prefix:
-            self._renamer.move(work, parked, location, arrival)
-            work.flush(atomic=True)
-            work.record(self._entity, location).touch(None)
 
     def _link(self, work: Work, key: str) -> Link:
         return work.link(work.record(self._entity, key), self._route.link_prefix)

@@ -1,7 +1,7 @@
 """Two rows of a system can have one key for a while, as when one statement shifts keys that are unique only at commit.
 
 The events are then "1 becomes 2" and "2 becomes 3", and the second is about the row that had 2 first.  `Overlaps` keeps
-the record under 2 alive where a change of key is a deletion and a creation.  `keys.py` does the same for renames.
+the record under 2 alive where a change of key is a deletion and a creation.  A rename parks it instead.
 """
 
 from __future__ import annotations

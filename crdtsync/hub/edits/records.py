@@ -9,7 +9,8 @@ from typing import Any
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits import echoes, restores
 from crdtsync.hub.edits.filters import Filter
-from crdtsync.hub.edits.keys import KeyReader, Located
+from crdtsync.hub.edits.key_changes import KeyChanges, Located
+from crdtsync.hub.edits.keys import KeyReader
 from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
@@ -32,7 +33,8 @@ class RecordReader:
         self._route, self._flow, self._validator = route, route.flow, validator
         self._fields = route.mapper.fields
         self._filter, self._overlaps = filter, Overlaps(route)
-        self._keys = KeyReader(route, routes, self._overlaps)
+        self._key_changes = KeyChanges(route, routes)
+        self._keys = KeyReader(route, self._key_changes, self._overlaps)
         self.settled = SettledEdits(route, validator)
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
 
@@ -45,7 +47,7 @@ class RecordReader:
             work.flush()
         finding = self._take(work, reading, located)
         if located.is_placed and event.deleted:
-            self._keys.finish(work, reading, located)
+            self._key_changes.finish_deletion(work, reading, located)
         return finding if located.refusal is None else reading.finding("quarantined", [], located.refusal)
 
     def _take(self, work: Work, reading: Reading, located: Located) -> Finding:
