@@ -74,6 +74,7 @@ class Event:
     tracestate: str = ""
     transaction: str = ""  # the same for all events of one transaction of the system; the change log keeps it
     replaces: bool = False  # with `previous`: no two rows ever share a key, so any other row that had this one is gone
+    shares_key: bool = False  # other rows may have the same key, so one that the flow leaves out changes no record
 
 
 @dataclass(slots=True)

@@ -114,6 +114,20 @@ def test_a_system_that_is_only_read_goes_on_under_the_old_key(hub, systems):
     assert rows(running, state.PLACES) == []
 
 
+def test_a_system_that_follows_by_creation_and_deletion_deletes_no_record(hub, systems):
+    erp, pim = systems["erp"], systems["pim"]
+    erp.put("A", name="Lamp")
+    pim.put("A", colour="red")
+    running = ready(hub("[entities.item]" + ERP + system("pim") + flow("pim", "in")))
+    rename(erp, ("A", "B"))
+    erp.put("A", name="Rug")
+    settle(running, systems)
+    pim.put("B", colour="blue")
+    pim.delete("A")
+    settle(running, systems)
+    assert (value(running, "A", "name"), value(running, "B", "colour")) == ("Rug", "blue")
+
+
 def test_stock_and_the_later_movements_of_earlier_orders_follow(hub, systems):
     erp, shop = systems["erp"], systems["shop"]
     erp.put("A", "items", name="Lamp", stock=10)

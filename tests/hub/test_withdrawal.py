@@ -5,6 +5,8 @@ import pytest
 from crdtsync.hub import Event
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.renaming import Postgres, SQLite
+from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.test_renames import rename
 
 ACTIVE = "where = \"status == 'active'\"\n"
@@ -91,3 +93,25 @@ def test_a_row_that_is_outside_can_be_renamed_and_deleted(start, systems):
     until(lambda: not systems["branch"].records)
     erp.put("B", status="active")
     until(lambda: systems["cache"].get("B"))
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "postgres with whole rows"])
+def test_another_row_with_the_same_key_changes_nothing(hub, systems, tmp_path, request, kind):
+    erp = SQLite("erp", tmp_path) if kind == "sqlite" else Postgres("erp", request.getfixturevalue("postgres_dsn"))
+    erp.run("CREATE TABLE products (number int PRIMARY KEY, id text, status text)")
+    if kind.endswith("rows"):
+        erp.run("ALTER TABLE products REPLICA IDENTITY FULL")
+    erp.run("INSERT INTO products VALUES (1, 'A', 'active'), (2, 'A', 'old')")
+    ready(hub("[entities.item]" + erp.flow("in", ACTIVE) + system("cache") + flow("cache", "out")))
+    erp.run("INSERT INTO products VALUES (3, 'A', 'draft')")
+    erp.run("UPDATE products SET id = 'B' WHERE number = 3")
+    erp.run("INSERT INTO products VALUES (4, 'C', 'active')")
+    until(lambda: systems["cache"].get("C"))
+    assert {id for _, id in systems["cache"].records} == {"A", "C"}
+
+
+def test_a_condition_on_a_column_that_the_rows_lack_withdraws_nothing(start, systems):
+    running = start()
+    systems["erp"].emit(Event("", {"id": "A", "state": "active", "price": 1}, current=True))
+    settle(running, systems)
+    assert systems["cache"].get("A")

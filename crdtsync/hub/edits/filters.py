@@ -55,11 +55,13 @@ class Filter:
         return True
 
     def _shows_state(self, work: Work, reading: Reading) -> bool:
-        """A column that the event did not send has not changed, though the condition takes it for null."""
-        event = reading.arrival.event
+        """The condition takes a column that was not sent, or is gone, for null.  A new condition may be wrong."""
+        event, origin = reading.arrival.event, reading.arrival.origin
+        if origin.baseline and self._flow.name in origin.filling:
+            return False
         if not (self._flow.deletes and work.entity(self._flow.entity).layout.withdraws):
             return False
-        is_complete = not reading.filtered or event.current or self._columns <= event.data.keys()
+        is_complete = not reading.filtered or self._columns <= event.data.keys()
         return is_complete and (self._lists_records or event.type == "update")
 
     def _merge(self, record: Record, arrival: Arrival) -> None:

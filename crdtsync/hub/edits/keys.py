@@ -34,6 +34,8 @@ class KeyReader:
         event = reading.arrival.event
         if reading.old_key or event.aliases or event.deleted or Places(work, self._route).any:
             return False
+        if event.shares_key and reading.values is None:
+            return False
         return not Spellings(work, self._route).matter
 
     def locate(self, work: Work, reading: Reading) -> Located:
@@ -47,11 +49,14 @@ class KeyReader:
             return Located([reading.key])
         old_key = reading.old_key and Spellings(work, self._route).key_of(reading.old_key)
         known = aliases.keys_under(work, self._route, event) if event.aliases else []
+        is_left_out = reading.values is None and not (event.deleted or event.erase or reading.values_error)
         if known and not old_key:
             old_key = Places(work, self._route).system_key(known[-1])
         key = self._unspelled(work, reading, reading.key, old_key)
         is_former = bool(known) and aliases.has_had(work, self._route, event, key)
         self._finish_own_move(work, reading, key, old_key)
+        if is_left_out and not known and (event.aliases or event.shares_key):
+            return Located([])  # it may be another row than the record's
         if event.deleted or event.erase:
             located = self._placed(work, known) if known else self._at(work, reading, key)
         elif record_key := self._changed_row(work, reading, key, old_key, known):
@@ -146,6 +151,7 @@ class KeyReader:
             return Located([])
         if not self._route.moves_rows:  # a system that cannot report renames has followed this one
             work.flush()
+            self._leave_behind(work, place.location)
             places.relocate(key, key)
             work.flush(atomic=True)
             return Located([key])
@@ -153,6 +159,12 @@ class KeyReader:
             f"{self._route.flow.system} has a row of its own under the key {key!r}, which is the new key of its row "
             f"{place.location or place.awaits!r}. Delete the new row or give it another key, and drop this letter."
         )
+
+    def _leave_behind(self, work: Work, old_key: str) -> None:
+        """The system will delete its row under the old key, which must not delete a new record there."""
+        if not (link := self._link(work, old_key)).known:
+            link.known = {EXISTS: False}
+            work.record(self._entity, old_key).dirty[self._route.link_prefix] = self._route.rules
 
     def _let_go(self, work: Work, key: str, arrival: Arrival) -> Located:
         """A system that cannot report renames deletes the old key when it follows one.  That deletes no record."""

@@ -60,7 +60,7 @@ class RecordReader:
         if gone:
             records = [record for record in records if not self._was_never_taken(work, record, arrival)]
         if not records:
-            return reading.finding("filtered" if reading.filtered else "ignored")
+            return reading.finding("ignored" if gone or reading.values or reading.values_error else "filtered")
         if reading.values_error is not None:
             raise reading.values_error
         left = [work.record(entity, key) for key in located.replaced]

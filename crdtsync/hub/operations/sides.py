@@ -170,7 +170,7 @@ class Side:
 
     def _differences(self, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
         values = self.values(event)
-        if self._has_crossed_filter(values, link):
+        if self._has_crossed_filter(event, values, link):
             return [
                 Difference("differing", "where" if self.flow.where else "transform", values is not None, values is None)
             ]
@@ -191,10 +191,12 @@ class Side:
                 found.append(Difference("differing", name, value, expected, name in fields.personal))
         return found
 
-    def _has_crossed_filter(self, values: dict[str, Any] | None, link: Link) -> bool:
+    def _has_crossed_filter(self, event: Event, values: dict[str, Any] | None, link: Link) -> bool:
         """Whether the row has left the flow's filter, or has come back, without the hub's knowing."""
         if values is not None:
             return link.outside is not None
+        if (event.ref != link.ref) if event.aliases else event.shares_key:  # it may be another row than the record's
+            return False
         return self.flow.deletes and link.outside is None and bool(link.known.get(EXISTS))
 
     def is_news(self, key: str, event: Event, link: Link) -> bool:
@@ -204,7 +206,7 @@ class Side:
         try:
             values = self.values(event)
             if values is None or link.outside is not None:
-                return self._has_crossed_filter(values, link)
+                return self._has_crossed_filter(event, values, link)
             values = self.route.mapper.fields.comparable(key, self._without_stamps(values, event), link.known)
         except (Invalid, ValueError):
             return True  # it becomes a dead letter

@@ -176,6 +176,7 @@ class Source:
     def _event(self, file: Found, row: Row, unit: str = "", deleted: bool = False) -> Event:
         label = file.label
         event = Event(self._flow.resource, row.data, deleted, time=file.version / 1e6, version=file.version)
+        event.shares_key = True  # a row that `where` excludes is no duplicate
         event.correlation = f"{label}:{row.number}" if row.number else label
         if row.error:
             event.error = f"{label}, {unit} {row.number}: {row.error}" if row.number else f"{label}: {row.error}"

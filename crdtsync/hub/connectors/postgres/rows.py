@@ -70,7 +70,8 @@ class Source:
         unique = [index for index in table.indexes if index.unique and set(index.columns) <= set(self.keys)]
         self.always_unique = any(index.immediate for index in unique)
         self.unique_at_commit = bool(unique) and not self.always_unique and not self.outbox
-        self.plain = not (self.outbox or self.alias or self.unique_at_commit)
+        self._shares_keys = not unique and any(flow.where or flow.transform for flow in readers)
+        self.plain = not (self.outbox or self.alias or self.unique_at_commit or self._shares_keys)
         self.restores = 0  # of the server.  After one, an outbox may hand out the same ids again
         self._readers = readers
 
@@ -96,6 +97,7 @@ class Source:
     def complete(self, event: Event) -> Event:
         """Add what the row says about the event."""
         data = event.data
+        event.shares_key = self._shares_keys
         if self.unique_at_commit and event.type == "insert":
             event.previous = dict.fromkeys(self.keys)
         if self.alias:

@@ -122,7 +122,8 @@ class Follower:
         for name in event.data.keys() - self._columns.get(event.resource, ()):
             if event.data[name] is None:  # a trigger records that for a column that has been dropped
                 del event.data[name]
-        event.replaces = event.previous is not None and event.resource in self._with_unique_keys
+        event.shares_key = event.resource not in self._with_unique_keys
+        event.replaces = event.previous is not None and not event.shares_key
         return event
 
     def _backlog(self, changes: ChangeTable, position: Position) -> Backlog:

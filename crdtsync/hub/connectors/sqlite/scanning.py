@@ -67,7 +67,8 @@ class Scanner:
     def _events(self, order: Order, rows: list[Row]) -> list[Event]:
         layout, skip = self._layout, 2 * len(order)
         records = (values.record(layout.columns, row[skip:], layout.kinds) for row in rows)
-        return [Event(self._flow.resource, data, version=self._version, current=True) for data in records]
+        resource, shared = self._flow.resource, layout.index_within(sql.key_columns(self._flow)) is None
+        return [Event(resource, data, version=self._version, current=True, shares_key=shared) for data in records]
 
 
 def _collated(terms: list[str], order: Order) -> str:
