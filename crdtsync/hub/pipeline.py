@@ -138,7 +138,7 @@ class Pipeline:
             alone=standing.alone,
             writers=frozenset(flow.link for flow in writers if flow.entity == entity),
             renames=standing.format >= 2 and standing.merging and self._runs_all(entity),
-            withdraws=standing.format >= 2,
+            format=standing.format,
         )
 
     def _runs_all(self, entity: str) -> bool:

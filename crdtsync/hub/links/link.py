@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from crdtsync.hub import codec
 from crdtsync.hub.links.edit import (
@@ -33,7 +33,7 @@ from crdtsync.hub.links.edit import (
 )
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.snapshots import History, OwnWrite, Summary
-from crdtsync.hub.state import ROW_BYTES_MAX
+from crdtsync.hub.state import FORMAT, ROW_BYTES_MAX
 
 
 class Written(Struct, array_like=True, gc=False):
@@ -316,17 +316,26 @@ class Link(Struct, array_like=True):
 
     # -- storage
 
-    def pack(self, policies: Mapping[str, str]) -> bytes:
-        """The link's row.  A history that does not fit into a row is shortened."""
-        packed = self._packed()
+    def pack(self, policies: Mapping[str, str], format: int = FORMAT) -> bytes:
+        """The link's row, in a format of the hub's state.  A history that does not fit into a row is shortened."""
+        packed = self._packed(format)
         while len(packed) > ROW_BYTES_MAX and self.history and self.history.moments:
             self.history.prune(policies, None, keep=len(self.history.moments) // 2)
-            packed = self._packed()
+            packed = self._packed(format)
         return packed
 
-    def _packed(self) -> bytes:
-        """A hub of format 1 refuses a row that has `outside`."""
-        return codec.pack(astuple(self)[:-1] if self.outside is None else self)
+    def _packed(self, format: int) -> bytes:
+        """A hub of format 1 refuses a row with the last field of `Link`, `Intent` or `OwnWrite`."""
+        stored = self if format >= 2 else self._in_format_1()
+        return codec.pack(astuple(stored)[:-1] if self.outside is None else stored)
+
+    def _in_format_1(self) -> Link:
+        intent, history = self.intent, self.history
+        return replace(
+            self,
+            intent=intent and astuple(intent)[:-1],
+            history=history and replace(history, writes=[astuple(write)[:-1] for write in history.writes]),
+        )
 
     @staticmethod
     def unpack(packed: bytes) -> Link:

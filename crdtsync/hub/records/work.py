@@ -27,7 +27,12 @@ class Layout(Struct, frozen=True):
     alone: bool = False  # no other node has a hub, so a settled record has no link rows
     writers: frozenset[str] = frozenset()  # the names of the links that two-way flows write to
     renames: bool = False  # it writes all rows that a rename changes
-    withdraws: bool = False  # all hubs know what a withdrawn record is
+    format: int = 1  # that all hubs can read
+
+    @property
+    def withdraws(self) -> bool:
+        """Whether all hubs know what a withdrawn record is."""
+        return self.format >= 2
 
 
 class Post(Struct):
