@@ -1,6 +1,7 @@
 """The HTTP side of webhooks.  Signatures are tested with the connectors."""
 
 import asyncio
+import dataclasses
 import gzip
 import json
 import socket
@@ -9,6 +10,7 @@ from uuid import uuid4
 
 import pytest
 import urllib3
+import zstandard
 
 import crdtsync
 from crdtsync.errors import ListenFailed
@@ -16,6 +18,7 @@ from crdtsync.hub import parse, state
 from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.hub.inbound import inbox, webhooks
 from crdtsync.hub.pipeline import Pipeline
+from tests.hub import fakes
 from tests.hub.connectors.messaging import flow as http_flow
 from tests.hub.connectors.messaging import hub_file
 from tests.hub.helpers import flow, ready, rows, system, until
@@ -149,6 +152,23 @@ def test_a_compressed_webhook_may_be_signed_before_or_after_compression(hub):
     assert post_signed(running, gzip.compress(large), large, **coding).status == 413
     until(lambda: [running.node.get(f"product:{key}") for key in "ab"] == [{"n": 1}, {"n": 2}])
     assert not rows(running, state.DEAD_LETTERS)
+
+
+class Unpacking(fakes.Shop):
+    def receive(self, request):
+        unpack = {"gzip": gzip.decompress, "zstd": zstandard.decompress}[request.headers["content-encoding"]]
+        return super().receive(dataclasses.replace(request, body=unpack(request.body)))
+
+
+@pytest.mark.parametrize(("coding", "compress"), [("gzip", gzip.compress), ("zstd", zstandard.compress)])
+def test_a_connector_that_unpacks_bodies_itself_gets_them_as_they_were_sent(hub, systems, coding, compress):
+    text = '[hub]\nlisten = "127.0.0.1:0"\n[entities.item]\n' + flow("shop", "in")
+    running = hub(text + f'[systems.shop]\ntype = "{__name__}:Unpacking"\n')
+    with urllib3.PoolManager(retries=False) as pool:
+        url, headers = f"http://{running.address}/hooks/shop", {"content-encoding": coding}
+        assert pool.request("POST", url, body=compress(b'{"data": {"id": "a", "n": 1}}'), headers=headers).status == 200
+        assert pool.request("POST", url, body=b"neither", headers=headers).status == (415 if coding == "zstd" else 400)
+    until(lambda: running.node.get("item:a") == {"n": 1})
 
 
 def test_one_webhook_cannot_overfill_the_inbox():

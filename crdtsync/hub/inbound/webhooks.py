@@ -206,15 +206,23 @@ class WebhookApp:
         """Give a request to its connector, with the body unpacked.  Raises BadBody."""
         if "content-encoding" not in request.headers:
             return connector.receive(request)
+        # A connector may unpack the sent bytes itself, so they are tried too before the request is refused.
+        try:
+            receipt = self._translate_unpacked(connector, request)
+        except Exception as error:
+            is_too_large = isinstance(error, content_coding.BadBody) and error.status == 413
+            if is_too_large or (as_sent := _accepted(connector, request)) is None:
+                raise
+            return as_sent
+        return receipt if receipt.status < 400 else _accepted(connector, request) or receipt
+
+    def _translate_unpacked(self, connector: Connector, request: Request) -> Receipt:
         headers = dict(request.headers)
         body = content_coding.unpack(request.body, headers.pop("content-encoding"), self._settings.body_bytes_max)
         if body is request.body:
             return connector.receive(request)
         headers["content-length"] = str(len(body))
-        receipt = connector.receive(replace(request, headers=headers, body=body, compressed=request.body))
-        if receipt.status in (401, 403):  # a connector may check a signature of the sent bytes, and unpack them itself
-            return connector.receive(request)
-        return receipt
+        return connector.receive(replace(request, headers=headers, body=body, compressed=request.body))
 
     async def _keep(self, system: str, packed: list[bytes], receipt: Receipt) -> Receipt:
         """Return the receipt once its events are on disk, or else a refusal."""
@@ -233,6 +241,15 @@ class WebhookApp:
         receipts = [connector.receive(request) for connector in self._connectors.values() if scope["method"] == "GET"]
         lists = [jsontext.loads(r.body) for r in receipts if r.status == 200 and r.body.startswith(b"[")]
         return Receipt(body=jsontext.dumps([one for found in lists for one in found]), content_type="application/json")
+
+
+def _accepted(connector: Connector, request: Request) -> Receipt | None:
+    """The connector's receipt, unless it refuses the request or cannot read its events."""
+    try:
+        receipt = connector.receive(request)
+    except Exception:
+        return None
+    return receipt if receipt.status < 400 and not any(event.error for event in receipt.events) else None
 
 
 def _request(scope: Message, path: str, body: bytes) -> Request:
