@@ -7,7 +7,8 @@ from datetime import UTC, date, datetime
 import pytest
 
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable, state
-from crdtsync.hub.logs.stats import Histogram
+from crdtsync.hub.logs.metrics import Recorder
+from crdtsync.hub.logs.stats import Histogram, Stats
 from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
@@ -431,6 +432,16 @@ def test_slow_deliveries_make_a_flow_degraded(start, systems):
         systems["erp"].records["", f"{number:02}"]["price"] = 50
     until(lambda: any("cache.item is degraded. Changes take" in text for text in found(running)["warnings"]))
     assert found(running)["healthy"]
+
+
+@pytest.mark.parametrize(("slow_minutes", "is_degraded"), [(2, False), (6, True)])
+def test_a_latency_just_beyond_the_limit_counts_only_if_it_lasts(start, slow_minutes, is_degraded):
+    running, stats = start(cache="latency_max = 2"), Stats()
+    recorder = Recorder(running.pipeline.state, stats)
+    for minutes_ago in reversed(range(slow_minutes)):
+        stats.latency("cache.item", "total", [4.0] * 1000)
+        recorder.record(time.time() - 60 * minutes_ago)
+    assert any("Changes take" in text for text in found(running)["warnings"]) == is_degraded
 
 
 def test_a_pass_rests_for_nineteen_times_its_work(monkeypatch):

@@ -4,7 +4,8 @@
 |----------------|--------------------------------------------------------------------------------------------------|
 | `in/<system>`  | the inbox: {"events", "received"}, optionally with "flow" and "baseline"; {"poll"}; {"backfill"} |
 | `out/<flow>`   | {"keys"} to deliver again                                                                        |
-| `merge`        | {"resolve": conflict id, "value", "by", "reason"}; {"erase": key, "entity"}, optionally "trace"  |
+| `merge`        | {"resolve": conflict id, "value", "by", "reason"}; {"erase": key, "entity"}, optionally "trace"; |
+|                | {"undo"}, see `runtime/undoing.py`                                                               |
 """
 
 from __future__ import annotations

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from crdtsync.hub.logs import metrics, verifications
-from crdtsync.hub.logs.stats import BOUNDS, Histogram, Totals
+from crdtsync.hub.logs.stats import Histogram
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
 RECENT_SECONDS = 30  # latency counts for the minutes that reach into this time
-SLOW_DELIVERIES_MIN = 10  # a single one after an outage says little
-STALLED_SECONDS = 10  # beyond `latency_max`, for which a backlog may last
+LASTING_MINUTES = 5  # as in the alert
+DELIVERIES_MIN = 10  # a single one after an outage says little
+STALLED_SECONDS = 10  # beyond `latency_max`, from which a flow is degraded at once
 
 
 def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:
@@ -61,15 +63,35 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
     }
 
 
-def recent_latencies(store: State) -> dict[str, Histogram]:
-    """By flow, from the change in the source to the target."""
-    totals = Totals()
-    for _, minute in metrics.minutes(store, time.time() - RECENT_SECONDS):
-        metrics.add(totals, minute)
-    return {flow: histogram for (flow, stage), histogram in totals.latencies.items() if stage == "total"}
+class Latency(NamedTuple):
+    """The p95 of a flow in seconds, from the change in the source to the target."""
+
+    recent: float  # in about the last minute
+    lasting: float  # the lowest of each of the last LASTING_MINUTES
 
 
-def degradations(row: Row, flow: FlowInfo, latency: Histogram | None, polled_every: float) -> list[str]:
+def latencies(store: State) -> dict[str, Latency]:
+    """By flow, for those that have delivered enough lately."""
+    now = time.time()
+    by_flow: dict[str, dict[int, Histogram]] = defaultdict(dict)
+    for start, minute in metrics.minutes(store, now - 60 * LASTING_MINUTES):
+        for (flow, stage), histogram in minute.latencies.items():
+            if stage == "total":
+                by_flow[flow][start] = histogram
+    found = {}
+    for flow, minutes in by_flow.items():
+        recent = metrics.combined([each for start, each in minutes.items() if start + 60 > now - RECENT_SECONDS])
+        if sum(recent.counts) >= DELIVERIES_MIN:
+            lasting = min(map(_p95, minutes.values())) if len(minutes) >= LASTING_MINUTES else 0
+            found[flow] = Latency(_p95(recent), lasting)
+    return found
+
+
+def _p95(histogram: Histogram) -> float:
+    return metrics.percentile(histogram, 0.95) or 0
+
+
+def degradations(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> list[str]:
     """Why a flow's row in the status is degraded.  `polled_every`: the longest poll interval among its sources."""
     reasons = list(_unverified(row["verification"])) if row["verification"] else []
     if row["dead_letters"]:
@@ -97,13 +119,11 @@ def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
         yield f"It is {backlog['seconds']:,.0f} s behind, and {backlog['size']:,} {backlog['unit']} wait in the system."
 
 
-def _slow(row: Row, flow: FlowInfo, latency: Histogram | None, polled_every: float) -> Iterator[str]:
+def _slow(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> Iterator[str]:
     if flow.tier == "batch":
         return
     if row["lag"] and row["freshness"] > flow.latency_max + STALLED_SECONDS:
         yield f"It has a backlog, and has made no progress for {row['freshness']:,.0f} s."
     limit = flow.latency_max + polled_every
-    if latency is not None and (p95 := metrics.percentile(latency, 0.95) or 0) > limit:
-        slow = sum(count for low, count in zip((0, *BOUNDS), latency.counts, strict=True) if low >= limit)
-        if slow >= SLOW_DELIVERIES_MIN:
-            yield f"Changes take {p95:,.1f} s to arrive (p95), and `latency_max` is {flow.latency_max:g} s."
+    if latency is not None and (latency.lasting > limit or latency.recent > limit + STALLED_SECONDS):
+        yield f"Changes take {latency.recent:,.1f} s to arrive (p95), and `latency_max` is {flow.latency_max:g} s."

@@ -116,7 +116,7 @@ def status(store: State) -> Row:
 
 def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: list[Row], gaps: dict[str, str]) -> None:
     """Give each flow's row its `verification`, and the reasons for which it is `degraded`."""
-    specs, latencies = {flow.name: flow for flow in hub.flows}, health.recent_latencies(store)
+    specs, latencies = {flow.name: flow for flow in hub.flows}, health.latencies(store)
     workers = {name for beat in beats.values() for name in beat["workers"]}
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
     for row in flows:
