@@ -12,7 +12,7 @@ letters and metrics are the hub's.  A connector overrides the methods that its s
 | `read_range` | read a range of keys unless its checksum is known, which makes verification cheap |
 | `fetch`      | read single records again                                                         |
 | `write`      | apply a batch and report on each item                                             |
-| `epoch`      | tell when a target has lost its data                                              |
+| `data_epoch` | tell when a target has lost its data                                              |
 
 Methods block.  The hub makes one instance for each of its threads, so a connector needs no locks.  After an exception
 it closes the instance, waits, makes a new one and resumes at the last stored position.  Every call to the system needs
@@ -155,7 +155,8 @@ class Receipt:
 class Write:
     """A record to bring up to date in a system.  A batch has at most one for each key.
 
-    A change of a record's key is a write of the new key and a deletion of the old one, unless the connector `renames`.
+    A change of a record's key is a write of the new key and a deletion of the old one,
+    unless the connector `renames_in_place`.
     Then it is a write with `previous` and without data, in a batch of only such writes, in which no key occurs twice:
 
     - Give the row that has the key `previous` the key `key_data`, and change nothing else.  If another row has that
@@ -266,7 +267,7 @@ class Connector:
         return {}
 
     @classmethod
-    def renames(cls, flow: Flow) -> bool:
+    def renames_in_place(cls, flow: Flow) -> bool:
         """Whether `write` changes a key in place; see `Write`.  The system's events must then show changes of keys."""
         return False
 
@@ -299,11 +300,11 @@ class Connector:
         """False if `scan` probably lists all records, but nothing says so.  A person then confirms every deletion."""
         return True
 
-    def expires(self, flow: Flow) -> bool:
+    def records_expire(self, flow: Flow) -> bool:
         """Whether a target drops records by design, as a cache does.  Missing ones are then no drift.  May connect."""
         return False
 
-    def epoch(self, flow: Flow) -> str:
+    def data_epoch(self, flow: Flow) -> str:
         """A text that changes when a target may have lost or replaced its data, which starts a verification.
 
         The hub asks every few seconds, so it has to be cheap.  It must not change with ordinary writes.

@@ -103,9 +103,9 @@ def check_range(found: Any, after: Any, until: Any, known: str) -> None:
 
 
 def check_epoch(epoch: Any) -> None:
-    """Raise ConnectorBug unless `epoch` may return this."""
+    """Raise ConnectorBug unless `data_epoch` may return this."""
     if not isinstance(epoch, str):
-        raise ConnectorBug(f"`epoch` returned {_kind(epoch)}. It must return a str.")
+        raise ConnectorBug(f"`data_epoch` returned {_kind(epoch)}. It must return a str.")
 
 
 def check_events(events: Any, method: str) -> None:

@@ -75,7 +75,7 @@ class Tables(Connector):
     world: ClassVar = None
 
     @classmethod
-    def renames(cls, flow):
+    def renames_in_place(cls, flow):
         return flow.system != "cache"
 
     def can(self, method):

@@ -34,10 +34,10 @@ class Database(fakes.Log):
                 time.sleep(0.005)
             yield page
 
-    def epoch(self, flow):
+    def data_epoch(self, flow):
         return getattr(self.memory, "epoch", "")
 
-    def expires(self, flow):
+    def records_expire(self, flow):
         return getattr(self.memory, "expires", False)
 
     def read_range(self, flow, after, until, known):

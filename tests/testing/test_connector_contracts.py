@@ -100,7 +100,7 @@ class Correct(Connector):
     def gaps(self, events):
         return [Gap("The log was cut.")] if None in events else []
 
-    def epoch(self, flow):
+    def data_epoch(self, flow):
         return str(self.memory.losses)
 
     def read_range(self, flow, after, until, known):
@@ -213,12 +213,12 @@ class SumsTheTime(Correct):
 
 
 class CountsWritesInItsEpoch(Correct):
-    def epoch(self, flow):
+    def data_epoch(self, flow):
         return str(len(self.memory.log))
 
 
 class HasOneEpoch(Correct):
-    def epoch(self, flow):
+    def data_epoch(self, flow):
         return "1"
 
 
@@ -347,7 +347,7 @@ SILENT = [
     (SkipsWhatItCannotRead, "source_sets_aside_what_it_cannot_read", "An unreadable message vanished"),
     (StopsAtWhatItCannotRead, "source_sets_aside_what_it_cannot_read", "An unreadable message held up the others"),
     (HidesAGap, "source_reports_a_gap", "no page had a Gap"),
-    (HasOneEpoch, "sink_keeps_its_epoch_until_it_loses_its_data", "`epoch` did not change"),
+    (HasOneEpoch, "sink_keeps_its_epoch_until_it_loses_its_data", "`data_epoch` did not change"),
     (StripsQuotes, "sink_gets_what_was_there_and_what_changes", "A new record and a changed one"),
     (HidesAnOutage, "sink_survives_an_outage", "`write` did not raise Unavailable"),
     (HidesARejection, "sink_rejects_one_record_and_takes_the_others", "The refused record is no dead letter"),

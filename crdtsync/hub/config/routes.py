@@ -53,7 +53,9 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             reading=Mapper(reader, fields[flow.entity]),
             exact=connector.marks_own_writes and not history,
             places=state.digest(flow.entity, link_name(reader) if reader.inbound else [flow.name])[:12],
-            moves_rows=writer.outbound and not (writer.dry_run or reader.dry_run) and connector.renames(writer),
+            moves_rows=writer.outbound
+            and not (writer.dry_run or reader.dry_run)
+            and connector.renames_in_place(writer),
         )
     return routes
 

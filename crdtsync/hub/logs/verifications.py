@@ -50,7 +50,7 @@ class Report(Struct):
     error: str = ""  # why the last pass did not come to its end
     unlisted: str = ""  # why the system cannot list the flow's records, if that has shown only once connected
     request: str | None = None  # the last one of an operator that has been carried out
-    epoch: str | None = None  # see `Connector.epoch`
+    epoch: str | None = None  # see `Connector.data_epoch`
 
 
 def open_gap(store: State, flow: str) -> OpenGap | None:

@@ -18,7 +18,7 @@ class TargetPass(Pass):
             self.tally.foreign += len(page.keyless) + len(mismatches) - len(ours)
             self._repair(ours, delivered_until)
         self.tally.records -= self.tally.foreign
-        if not self._job.connector.expires(self._flow):
+        if not self._job.connector.records_expire(self._flow):
             for mismatches in self._comparison.absent():
                 self._repair(mismatches, self._delivered_at_start)
 

@@ -139,9 +139,9 @@ class Verifier:
         if time.monotonic() < self._epochs_due:
             return
         for schedule in self._schedules:
-            if not schedule.flow.inbound and self._is_running(schedule) and self.worker.connector.can("epoch"):
+            if not schedule.flow.inbound and self._is_running(schedule) and self.worker.connector.can("data_epoch"):
                 try:
-                    self._note_epoch(schedule, self.worker.connector.epoch(schedule.flow))
+                    self._note_epoch(schedule, self.worker.connector.data_epoch(schedule.flow))
                 except NotImplementedError:
                     continue
                 except errors.Closed:

@@ -41,7 +41,7 @@ class Origin(Protocol):
 class Target(Protocol):
     """A system that the hub writes and the test reads.  It starts empty.
 
-    If its connector has `epoch`, it should have `lose_data()`, which empties it as a restart or an accident would.
+    If its connector has `data_epoch`, it should have `lose_data()`, which empties it as a restart or an accident would.
     """
 
     toml: str  # a system, and a flow that writes `item` to it

@@ -36,7 +36,7 @@ from crdtsync.hub.connector_faults import (
     describe,
 )
 
-MAY_DECLINE = ("epoch", "read_range", "scan")  # for a flow, by raising NotImplementedError
+MAY_DECLINE = ("data_epoch", "read_range", "scan")  # for a flow, by raising NotImplementedError
 VERIFIER = "hub verify/"  # the name of its thread, whose calls must not pass for those that a case waits for
 
 
@@ -56,7 +56,7 @@ class Probe:
         self.own_events = 0  # events with `Event.own` in the pages
         self.gaps: list[Gap] = []  # in the pages
         self.backlog: Backlog | None = None  # the last one in a page
-        self.epochs: list[str] = []  # each answer of `epoch`
+        self.epochs: list[str] = []  # each answer of `data_epoch`
         self.reading = True  # otherwise `stream`, `poll` and `scan` are interrupted
         self.loses_page: Callable[[str, Page], bool] = lambda method, page: False  # before the hub stores it
         self.stops_after: Callable[[str, Page], bool] = lambda method, page: False  # after the hub has stored it
@@ -70,7 +70,7 @@ class Probe:
     def install(self, kind: type[Connector], patch: pytest.MonkeyPatch) -> None:
         """Wrap the methods that the class has, so that `Connector.can` answers as before."""
         wrappers: dict[str, Callable[..., Any]] = {
-            "epoch": self._epoch,
+            "data_epoch": self._epoch,
             "fetch": self._fetch,
             "read_range": self._read_range,
             "receive": self._receive,

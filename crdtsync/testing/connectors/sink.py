@@ -76,7 +76,9 @@ class SinkContract(Contract):
         """The hub then writes the records again."""
         lose_data, epochs = optional(target, "lose_data"), harness.probe.epochs
         with harness.connector(target) as connector:
-            assert connector.can("epoch"), "The fixture has `lose_data`, but without `epoch` the hub cannot notice it."
+            assert connector.can("data_epoch"), (
+                "The fixture has `lose_data`, but without `data_epoch` the hub cannot notice it."
+            )
         harness.start(target)
         expected: dict[str, Item] = {f"K{number}": ("old", number) for number in range(5)}
         harness.put(expected)
@@ -89,9 +91,9 @@ class SinkContract(Contract):
         harness.wait_for(target.read, expected, "Changes did not arrive.")
         harness.stop()
         harness.start(target)
-        assert _next_epoch(harness) == first, "`epoch` changed with ordinary writes, or with a restart of the hub."
+        assert _next_epoch(harness) == first, "`data_epoch` changed with ordinary writes, or with a restart of the hub."
         lose_data()
-        harness.wait(lambda: epochs[-1] != first, "`epoch` did not change when the system lost its data.")
+        harness.wait(lambda: epochs[-1] != first, "`data_epoch` did not change when the system lost its data.")
         harness.wait_for(target.read, expected, "The records were not written again after the system had lost them.")
 
     def test_sink_survives_an_outage(self, harness: Harness, target: Target) -> None:
@@ -131,5 +133,7 @@ def _next_epoch(harness: Harness) -> str:
     __tracebackhide__ = True
     epochs = harness.probe.epochs
     count = len(epochs) + 2
-    harness.wait(lambda: len(epochs) >= count, "The hub got no `epoch`. It asks only for flows with `lists_records`.")
+    harness.wait(
+        lambda: len(epochs) >= count, "The hub got no `data_epoch`. It asks only for flows with `lists_records`."
+    )
     return epochs[-1]

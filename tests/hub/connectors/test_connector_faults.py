@@ -119,7 +119,7 @@ def test_a_wrong_field_of_an_event_is_named(fields, message):
         (check_range, (Range("b", "c", None), "a", "z", "c"), "it is cut short"),
         (check_range, (Range("a", "c", []), "a", "z", ""), "`end` does not follow `after`"),
         (check_range, (Range(None, "c", []), "a", "z", ""), "`end` does not follow `after`"),
-        (check_epoch, (7,), "`epoch` returned an int"),
+        (check_epoch, (7,), "`data_epoch` returned an int"),
         (check_events, (None, "fetch"), "`fetch` returned None. It must be a list"),
         (check_events, ((event for event in ()), "fetch"), "`fetch` returned a generator"),
         (check_receipt, (None,), "`receive` returned None"),

@@ -40,7 +40,7 @@ def search(server, index):
 
 
 def epoch(search):
-    return search.epoch(search.flows[0])
+    return search.data_epoch(search.flows[0])
 
 
 def mappings(server, index):

@@ -27,7 +27,7 @@ def restricted(server, *more):
 
 
 def epoch(cache):
-    return cache.epoch(cache.flows[0])
+    return cache.data_epoch(cache.flows[0])
 
 
 @pytest.mark.parametrize("loss", ["FLUSHDB", "FLUSHALL", "SWAPDB 0 1"])
@@ -69,7 +69,7 @@ def test_keys_expire_by_a_ttl_or_by_eviction(server, policy, limit, flow, expect
     server.client.config_set("maxmemory", limit, "maxmemory-policy", policy)
     try:
         with connect(restricted(server, right), CACHE + flow) as cache:
-            assert cache.expires(cache.flows[0]) is expected
+            assert cache.records_expire(cache.flows[0]) is expected
     finally:
         server.client.config_set("maxmemory", 0, "maxmemory-policy", "noeviction")
 

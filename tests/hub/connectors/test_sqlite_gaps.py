@@ -269,25 +269,25 @@ def test_positions_stay_numbers_while_the_last_release_may_take_over(db):
 @pytest.mark.parametrize("written_since", [True, False])
 def test_the_epoch_of_a_target_changes_with_a_restore_and_not_with_writes(db, tmp_path, restore, written_since):
     watcher = db.connector(direction="out")
-    first = watcher.epoch(watcher.flows[0])
+    first = watcher.data_epoch(watcher.flows[0])
     db.write(put("A"), direction="out")
     copy(db.path, tmp_path / "backup")
     db.write(put("B"), direction="out")
-    assert watcher.epoch(watcher.flows[0]) == first
+    assert watcher.data_epoch(watcher.flows[0]) == first
     restore(tmp_path / "backup", db.path)
     if written_since:
         db.write(put("C"), direction="out")
-    second = watcher.epoch(watcher.flows[0])
+    second = watcher.data_epoch(watcher.flows[0])
     db.write(put("D"), direction="out")
-    assert first != second == watcher.epoch(watcher.flows[0])
+    assert first != second == watcher.data_epoch(watcher.flows[0])
 
 
 def test_the_epoch_of_a_target_changes_with_its_table_and_not_with_others(db):
     db.run("CREATE TABLE brands (sku PRIMARY KEY, name)")
     connector = db.connector(direction="out", flow=OTHER_FLOW)
-    first = connector.epoch(connector.flows[0])
+    first = connector.data_epoch(connector.flows[0])
     next(connector.stream(None))
     db.write(put("A"), direction="out")
-    assert connector.epoch(connector.flows[0]) == first
+    assert connector.data_epoch(connector.flows[0]) == first
     db.run(f"DROP TABLE products; {PRODUCTS}")
-    assert connector.epoch(connector.flows[0]) != first
+    assert connector.data_epoch(connector.flows[0]) != first

@@ -66,7 +66,7 @@ class OpenSearch(Connector):
             if mapping.get("dynamic") == "strict" and (missing := sorted(names - set(mapping.get("properties", ())))):
                 yield Problem(f"The strict mapping of {index} lacks {', '.join(missing)}. Add them.", flow, "map")
 
-    def epoch(self, flow: Flow) -> str:
+    def data_epoch(self, flow: Flow) -> str:
         with self._server.requests():
             return self._index(flow).epoch()
 

@@ -71,7 +71,7 @@ class Postgres(Connector):
         self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
 
     @classmethod
-    def renames(cls, flow: Flow) -> bool:
+    def renames_in_place(cls, flow: Flow) -> bool:
         return bool(flow.options.mode != "history")
 
     def validate(self) -> list[Problem]:
@@ -99,7 +99,7 @@ class Postgres(Connector):
                 snapshot = self._passes[flow.name] = Snapshot(self.db, flow, self.flows, self._offset_for(flow))
             return snapshot.read_range(after, until, known)
 
-    def epoch(self, flow: Flow) -> str:
+    def data_epoch(self, flow: Flow) -> str:
         with unavailable_on_error():
             return self._epochs.of(flow.resource)
 

@@ -72,7 +72,7 @@ class Redis(Connector):
         return problems
 
     def can(self, method: str) -> bool:
-        if method in ("scan", "epoch"):
+        if method in ("scan", "data_epoch"):
             return any(flow.options.mode == "write-through" for flow in self.flows)
         return super().can(method)
 
@@ -84,13 +84,13 @@ class Redis(Connector):
     def lists_records(self, flow: Flow) -> bool:
         return bool(flow.options.mode == "write-through")
 
-    def expires(self, flow: Flow) -> bool:
+    def records_expire(self, flow: Flow) -> bool:
         return bool(flow.options.ttl) or losses.may_evict(self.client)
 
-    def epoch(self, flow: Flow) -> str:
+    def data_epoch(self, flow: Flow) -> str:
         if not self.lists_records(flow):
             raise NotImplementedError(f'{flow.name} cannot be read back: it does not have mode = "write-through".')
-        lost = 0 if self.expires(flow) else self._witnesses_of(flow).losses()
+        lost = 0 if self.records_expire(flow) else self._witnesses_of(flow).losses()
         return f"{losses.server_epoch(self.client)}:{lost}"
 
     def _witnesses_of(self, flow: Flow) -> losses.Witnesses:

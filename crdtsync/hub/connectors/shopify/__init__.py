@@ -51,7 +51,7 @@ class Shopify(Connector):
         return {}
 
     @classmethod
-    def renames(cls, flow: Flow) -> bool:
+    def renames_in_place(cls, flow: Flow) -> bool:
         return True
 
     def can(self, method: str) -> bool:

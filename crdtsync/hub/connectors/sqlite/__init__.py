@@ -51,7 +51,7 @@ class SQLite(Connector):
         return WriteStamps(self.stored_notes, self.system.name)
 
     @classmethod
-    def renames(cls, flow: Flow) -> bool:
+    def renames_in_place(cls, flow: Flow) -> bool:
         return True
 
     def validate(self) -> list[Problem]:
@@ -61,7 +61,7 @@ class SQLite(Connector):
         with self._database.writing() as db:  # which fails if the file cannot be written
             return list(checks.problems(db, self.flows))
 
-    def epoch(self, flow: Flow) -> str:
+    def data_epoch(self, flow: Flow) -> str:
         expected = self._stamps.committed()
         with self._database.reading() as db:
             return f"{self._database.path.stat().st_ino}:{self._stamps.epoch(db, flow.resource, expected)}"

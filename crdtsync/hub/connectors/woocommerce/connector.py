@@ -62,7 +62,7 @@ class WooCommerce(Connector):
         return super().can(method) and bool(self.settings.webhook_secret if method == "receive" else self.settings.key)
 
     @classmethod
-    def renames(cls, flow: Flow) -> bool:
+    def renames_in_place(cls, flow: Flow) -> bool:
         return True
 
     def validate(self) -> list[Problem]:

@@ -100,7 +100,9 @@ def test_a_table_that_is_only_written_to_needs_no_function_of_the_log(db):
     db.begin("UPDATE products SET name = 'open'")
     target = {"dsn": plain_role(db), "direction": "out"}
     connector = db.connector(**target)
-    assert skus(read(connector)) == "ABC" and len(db.scanned(**target)) == 5 and connector.epoch(connector.flows[0])
+    assert (
+        skus(read(connector)) == "ABC" and len(db.scanned(**target)) == 5 and connector.data_epoch(connector.flows[0])
+    )
     assert skus(read(db.connector(**AS_HISTORY))) == "A"
 
 
@@ -156,10 +158,10 @@ def test_the_epoch_changes_when_rows_may_be_gone_but_not_with_writes(db):
               CREATE TABLE rest PARTITION OF parts DEFAULT""")
     target = {"dsn": plain_role(db), "direction": "out", "resource": "parts"}
     connector = db.connector(**target)
-    epochs = [connector.epoch(connector.flows[0])]
+    epochs = [connector.data_epoch(connector.flows[0])]
     db.write(put("A", name="Hat"), direction="out", resource="parts")
     db.run("VACUUM ANALYZE parts")
-    assert db.connector(**target).epoch(connector.flows[0]) == epochs[0]
+    assert db.connector(**target).data_epoch(connector.flows[0]) == epochs[0]
     for accident in (
         "TRUNCATE rest",
         "ALTER TABLE parts DROP name, ADD name text",
@@ -167,7 +169,7 @@ def test_the_epoch_changes_when_rows_may_be_gone_but_not_with_writes(db):
         "DROP TABLE parts; CREATE TABLE parts (sku text)",
     ):
         db.run(accident)
-        epochs.append(connector.epoch(connector.flows[0]))
+        epochs.append(connector.data_epoch(connector.flows[0]))
     assert len(set(epochs)) == 5
 
 
