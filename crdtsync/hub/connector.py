@@ -155,9 +155,9 @@ class Receipt:
 class Write:
     """A record to bring up to date in a system.  A batch has at most one for each key.
 
-    A change of a record's key is a write of the new key and a deletion of the old one,
-    unless the connector `renames_in_place`.
-    Then it is a write with `previous` and without data, in a batch of only such writes, in which no key occurs twice:
+    A change of a record's key is a write of the new key and a deletion of the old one.  If the connector
+    `renames_in_place`, it is a write with `previous` and without data, in a batch of only such writes, in which no key
+    occurs twice:
 
     - Give the row that has the key `previous` the key `key_data`, and change nothing else.  If another row has that
       key, change nothing, and answer `rejected`.

@@ -302,6 +302,24 @@ def test_records_that_a_changed_key_leaves_behind_are_not_deleted_unasked(start,
         assert systems["cache"].get("00")
 
 
+@pytest.mark.parametrize("cause", ["many rows", "a new filter"])
+def test_rows_that_are_found_outside_the_filter_do_not_empty_a_target_unasked(start, systems, cause):
+    running = start(OFTEN + 'where = "price < `100`"\n' + "deletes_max = 3" * (cause == "many rows"))
+    running.stop()
+    if cause == "a new filter":
+        running.config.flows[0].where = "price < `20`"
+    else:
+        for number in range(20, 25):
+            systems["erp"].records["", str(number)]["price"] = 100
+    with type(running)(running.node, running.config) as again:
+        until(lambda: verification(again, "erp")["drift"] == 5)
+        await_passes(again, "erp", 3)
+        assert (len(systems["cache"].records), verification(again, "erp")["drift"]) == (25, 5)
+        Reconciler(again.pipeline.state, again.config).with_store("erp", fix=True)
+        until(lambda: len(systems["cache"].records) == 20)
+        await_healthy(again)
+
+
 def test_an_answer_does_not_cover_records_that_vanished_after_the_question(start, systems):
     running, erp = start(AFTER_GAPS + "deletes_max = 1"), systems["erp"]
     lose(erp, 1, 2)

@@ -37,7 +37,7 @@ class Question(Struct):
 class Report(Struct):
     fingerprint: str  # of the flow; one that has changed starts again
     since: float  # when the hub began to verify the flow
-    has_changed: bool = False  # the flow was another one at its last complete pass, perhaps with other keys
+    has_changed: bool = False  # the flow was another one at its last pass without drift, as with another `key`
     finished: float | None = None  # the last complete pass; the counts are of that pass
     records: int = 0  # that the system has, or should have
     different: int = 0  # of them

@@ -97,7 +97,8 @@ class SourcePass(Pass):
         def rows_inside(key: str) -> int:
             return 1 + repeats[key] - self._outside_rows[key]
 
-        missed, ambiguous = [each for key, each in self._outside.items() if rows_inside(key) < 1], set()
+        missed = self._within_limit([each for key, each in self._outside.items() if rows_inside(key) < 1])
+        ambiguous = set()
         for each in self._missed:
             if rows_inside(each.key) <= 1 or each.link.outside is not None:
                 missed.append(each)
@@ -106,6 +107,15 @@ class SourcePass(Pass):
         for key in sorted(ambiguous):
             self.tally.add_drift(1, f"{self._flow.entity}:{key} has several rows. Make the flow's `key` unique.")
         self._take(missed)
+
+    def _within_limit(self, left_filter: list[Mismatch]) -> list[Mismatch]:
+        """Targets delete these records.  If they are many, or the filter is new, it may be the filter that is wrong."""
+        flow, is_many = self._flow, len(left_filter) > self._flow.deletes_max
+        if not left_filter or self._questions.is_restore or not (is_many or self._job.report.has_changed):
+            return left_filter
+        advice = "If that is right, `crdtsync hub reconcile FILE --fix` removes such records from the targets."
+        self.tally.add_drift(len(left_filter), f"{flow.entity}:{left_filter[0].key} has left the filter. {advice}")
+        return []
 
     def _take(self, missed: list[Mismatch]) -> None:
         """Merge the rows as edits, unless a restore has reverted them."""

@@ -205,7 +205,7 @@ class Verifier:
             log.warning("%s: verification repairs records that differed: %d", flow.name, tally.repaired)
         report = replace(
             before,
-            has_changed=False,
+            has_changed=before.has_changed and tally.drift > 0,
             finished=time.time(),
             records=tally.records,
             different=tally.different,
