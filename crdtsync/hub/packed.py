@@ -30,6 +30,10 @@ class _Packed:
 
     __slots__ = ()
 
+    def __new__(cls, *arguments: Any, **keywords: Any) -> Any:
+        """Calling the class, as `dataclasses.replace` does, gives an ordinary object."""
+        return cls.__bases__[-1](*arguments, **keywords)
+
     def decoded(self) -> object:
         """Turn it into an ordinary object, and return that."""
         raise NotImplementedError

@@ -39,6 +39,7 @@ def test_a_packed_event_compares_prints_and_copies_as_an_ordinary_one():
     assert packed(event) != change(1, price=2)
     assert repr(packed(event)) == repr(event)
     assert copy.deepcopy(packed(event)) == dataclasses.replace(packed(event)) == event
+    assert dataclasses.replace(packed(event), data={"id": 1, "price": 2}) == change(1, price=2)
 
 
 def test_changes_to_the_data_of_a_packed_event_count():
