@@ -2,6 +2,7 @@
 
 import base64
 import random
+import time
 
 import pytest
 import urllib3
@@ -10,8 +11,9 @@ import crdtsync
 from crdtsync.hub import parse, state, whole_value
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.operations import actions, letters, views
+from crdtsync.hub.operations import actions, letters, undo, views
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pieces import Pieces, Reference
 from crdtsync.hub.pipeline import Pipeline
@@ -183,6 +185,28 @@ def test_personal_values_are_encrypted_and_forgotten(hub, systems):
     assert whole_value(node, node.get("item:A")["scan"]).startswith("pii:1:large:")
     actions.forget(store, "item", "A")
     assert stored_sizes(store) == [len(body) + 5] and whole_value(node, node.get("item:B")["body"]) == body
+
+
+def test_large_values_follow_a_rename_and_an_undo_and_are_forgotten_under_both_keys(hub, systems):
+    file = hub_file('scan = { pii = true }\nbody = "lww"', 'pii_key = "${PII_KEY}"', extra="pii = true")
+    running, erp = ready(hub(file, environment=KEY)), systems["erp"]
+    store, values = running.pipeline.state, {"scan": text(200_000, 1), "body": text(200_000, 2)}
+    erp.put("A", **values)
+    everywhere(systems, "A", **values)
+    with erp.lock:
+        erp.records["", "B"] = erp.records.pop(("", "A")) | {"id": "B"}
+        erp.emit(Event("", dict(erp.get("B")), previous={"id": "A"}))
+    everywhere(systems, "B", **values)
+    settle(running, systems)
+    since = time.time()
+    erp.put("B", scan="", body="")
+    everywhere(systems, "B", scan="", body="")
+    with undo.plan(store, Selection(system="erp", since=since)) as plan:
+        undo.execute(store, plan, by="dana", reason="A slip.")
+    everywhere(systems, "B", **values)
+    settle(running, systems)
+    actions.forget(store, "item", "B")
+    assert not stored_keys(running.node)
 
 
 def test_pieces_stay_while_a_record_or_a_dead_letter_needs_them(hub, systems):
