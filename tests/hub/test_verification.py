@@ -409,6 +409,17 @@ def test_a_missed_edit_that_is_refused_becomes_one_dead_letter(start, systems):
     assert (found(running)["dead_letters"], verification(running, "erp")["state"]) == (0, "drift")
 
 
+@pytest.mark.parametrize("target", ["cache", "branch"])
+def test_a_write_that_was_refused_for_a_while_is_made_again(start, systems, target):
+    running = start(branch=OFTEN)
+    systems[target].answer = lambda write: Result("rejected", "The table has no column 'price'.")
+    systems["erp"].put("01", price=50)
+    until(lambda: found(running)["dead_letters"])
+    systems[target].answer = lambda write: None
+    until(lambda: systems[target].get("01", "price") == 50)
+    await_healthy(running)
+
+
 def test_a_write_whose_echo_and_effect_were_lost_is_made_again(start, systems):
     running, branch = start(branch=OFTEN), systems["branch"]
     branch.answer = lambda write: Result()

@@ -20,7 +20,13 @@ class Attempts:
     def note(self, mismatch: Mismatch, *also: object) -> int:
         """Returns in how many passes before this one the difference was there.  `also` tells it from others too."""
         fields = tuple((each.kind, each.field) for each in mismatch.differences)
-        identity = hash((mismatch.key, mismatch.merged.version, fields, *also))
+        return self._count(hash((mismatch.key, mismatch.merged.version, fields, *also)))
+
+    def note_refusal(self, key: str) -> int:
+        """The same for a record whose write is a dead letter."""
+        return self._count(hash(key))
+
+    def _count(self, identity: int) -> int:
         passes = self._before.get(identity, 0)
         if len(self._now) < REMEMBERED_MAX:
             self._now[identity] = passes + 1

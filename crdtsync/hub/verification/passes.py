@@ -55,6 +55,12 @@ class Pass:
         """Returns what waits for a person."""
         raise NotImplementedError
 
+    def retry_refused_writes(self) -> None:
+        """The cause may have passed, as with a migration.  A system with a quota is spared this."""
+        if self._flow.repair and self._job.connector.scans_cheaply:
+            note = self._job.memory.attempts.note_refusal
+            self.repairs.queue(key for key in sorted(self.repairs.refused_writes()) if is_worth_a_repair(note(key)))
+
     def _rest(self, asked_system: bool) -> None:
         self._timing.rest(used_quota=asked_system and not self._job.connector.scans_cheaply)
         self._delivered_at_step = self._timing.delivered_until()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cached_property
 
 from crdtsync.hub import state
@@ -26,8 +27,15 @@ class Repairs:
 
     @cached_property
     def keys_with_dead_letters(self) -> set[str]:
-        letters = self._pipeline.state.rows.items(state.DEAD_LETTERS)
-        return {letter["key"] for _, letter in letters if letter["flow"] in self._side.names}
+        return self._keys_of_dead_letters("event", "delivery")
+
+    def refused_writes(self) -> set[str]:
+        """The keys of their records."""
+        return self._keys_of_dead_letters("delivery")
+
+    def _keys_of_dead_letters(self, *kinds: str) -> set[str]:
+        letters = (letter for _, letter in self._pipeline.state.rows.items(state.DEAD_LETTERS))
+        return {letter["key"] for letter in letters if letter["flow"] in self._side.names and letter["kind"] in kinds}
 
     def take(self, events: list[Event]) -> None:
         for some in chunks(events, RECORDS_AT_ONCE):
@@ -36,17 +44,18 @@ class Repairs:
     def deliver(self, mismatches: list[Mismatch]) -> None:
         """Write the hub's values again.  A write that the system has answered, but does not show, is given up first."""
         self._rewind([each for each in mismatches if each.link.pending])
-        self._queue(mismatches)
+        self.queue(each.key for each in mismatches)
 
     def overrule(self, mismatches: list[Mismatch]) -> None:
         """Note what the system has as no edit, so that the hub's values stay and are written back."""
         self._rewind(mismatches)
-        self._queue(mismatches)
+        self.queue(each.key for each in mismatches)
 
-    def _queue(self, mismatches: list[Mismatch]) -> None:
+    def queue(self, keys: Iterable[str]) -> None:
+        """Have records delivered again, if the hub writes to the system."""
         if (writer := self._side.writer) is not None:
-            for keys in chunks((each.key for each in mismatches), min(writer.flow.batch_size, 1000)):
-                deliver_again(self._pipeline.state, writer.flow.name, keys)
+            for some in chunks(keys, min(writer.flow.batch_size, 1000)):
+                deliver_again(self._pipeline.state, writer.flow.name, some)
                 self.has_queued = True
 
     def _rewind(self, mismatches: list[Mismatch]) -> None:

@@ -185,6 +185,7 @@ class Verifier:
             job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, gap, schedule.report)
             current = SourcePass(job) if flow.inbound else TargetPass(job)
             question = current.run()
+            current.retry_refused_writes()
             to_confirm = current.repairs.has_queued and question is None
             schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
             self._finish(schedule, current.tally, question, gap)

@@ -86,9 +86,10 @@ class Schedule:
         self.verified_often |= {step.table for step in self.steps() if self._leaves_no_gap(step)}
 
     def _leaves_no_gap(self, step):
-        """SQLite empties a target by DELETE, which is an edit by hand like any other."""
+        """SQLite empties a target by DELETE, like any edit by hand.  A column that gets its name back is as before."""
         empties = step.action in ("truncate", "truncate_and_reload") and not step.table.is_read
-        return step.action == "edit_by_hand" or (empties and self.kinds[step.system] == "sqlite")
+        is_silent = step.action == "edit_by_hand" or step.how == "rename a column"
+        return is_silent or (empties and self.kinds[step.system] == "sqlite")
 
     def steps(self):
         return [step for round in self.rounds for step in (round.loss, *round.steps) if step]
