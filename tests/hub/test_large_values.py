@@ -8,9 +8,10 @@ import pytest
 import urllib3
 
 import crdtsync
-from crdtsync.hub import parse, state, whole_value
+from crdtsync.hub import codec, parse, state, whole_value
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.operations import actions, letters, undo, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
@@ -133,8 +134,9 @@ def test_a_conflict_between_large_values_is_resolved_by_side(hub, systems):
         ("", {"body": "x" * 9 * MIB, "price": 1}, "the limit is 8,388,608. Shorten `body`"),
         ('body = "max"', {"body": "x" * 200_000}, "whose policy computes with the values, take 200,"),
         ("", {f"f{number}": "x" * 150 for number in range(1000)}, "short fields"),
+        ("", {"body": f"large:1:{'0' * 40}:9"}, "`body` has a reference to a large value"),
     ],
-    ids=["whole", "policy", "short"],
+    ids=["whole", "policy", "short", "reference"],
 )
 def test_a_record_beyond_a_limit_is_a_dead_letter(hub, systems, fields, data, reason):
     running = ready(hub(hub_file(fields)))
@@ -309,6 +311,17 @@ def test_a_reference_that_is_committed_during_the_search_keeps_its_pieces(node, 
         return uses
 
     monkeypatch.setattr(upkeep, "_find_uses", find_then_commit)
+    steps.sweep()
+    assert whole_value(node, sealed["body"]) == "x" * 200_000
+
+
+def test_an_undo_that_waits_keeps_the_pieces_of_its_values(node, tmp_path):
+    steps = Steps(node, tmp_path)
+    sealed = steps.pipeline.mergers["item"].fields.seal("A", {"body": "x" * 200_000})
+    planned = [undo_log.Step("A", "restore", 1, {"body": undo_log.FieldStep(sealed["body"])})] * 50
+    queues.put(
+        steps.store, queues.MERGE, {"undo": "1", "steps": undo_log.compress_steps(list(map(codec.pack, planned)))}
+    )
     steps.sweep()
     assert whole_value(node, sealed["body"]) == "x" * 200_000
 

@@ -9,7 +9,7 @@ from crdtsync.hub import codec
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX, LargeRecord, LargeValues, may_need_references
 from crdtsync.hub.mapping.values import SIMPLE, converter, plain
 from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pieces import Reference, has_references
+from crdtsync.hub.pieces import MARK, Reference, has_references
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity
 from crdtsync.hub.state import State
@@ -36,10 +36,13 @@ class Fields:
                 shown = "The value" if name in self.personal else f"The value {value!r:.80}"
                 raise Invalid(f"{shown} of `{name}` is {error}.") from None
         try:
-            size = len(codec.pack(values))
+            packed = codec.pack(values)
         except (TypeError, ValueError):
             raise Invalid("The record has text that is not valid Unicode.") from None
-        if size <= RECORD_BYTES_MAX:
+        for name, value in values.items() if MARK in packed else ():
+            if Reference.parse(value):
+                raise Invalid(f"`{name}` has a reference to a large value. Give it the value, from `whole_value`.")
+        if (size := len(packed)) <= RECORD_BYTES_MAX:
             return values
         if self._large is None:
             raise Invalid(f"The record takes {size:,} bytes; the limit is {RECORD_BYTES_MAX:,}. Map fewer fields.")

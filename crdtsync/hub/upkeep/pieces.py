@@ -13,6 +13,7 @@ from typing import NamedTuple
 import zstandard
 
 from crdtsync.hub import codec, state
+from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.logs.change_log import LogPage
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.pieces import Head, Pieces, Reference, ids_in
@@ -97,6 +98,8 @@ def _find_uses(store: State, stopping: Callable[[], bool]) -> _Uses:
             elif key.startswith(state.CLOSED_CONFLICTS):
                 for id in ids_in(row):
                     uses.history.setdefault(id, 0)
+            elif key.startswith(f"{state.QUEUES}{queues.MERGE}/") and (steps := codec.unpack(row).get("steps")):
+                uses.needed.update(ids_in(codec.pack(undo_log.decompress_steps(steps))))
             else:
                 uses.needed.update(ids_in(row))
     return uses
