@@ -7,6 +7,7 @@ from datetime import UTC, date, datetime
 import pytest
 
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable, state
+from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.metrics import Recorder
 from crdtsync.hub.logs.stats import Histogram, Stats
 from crdtsync.hub.operations import Rejected, actions, letters, views
@@ -208,6 +209,7 @@ def test_an_operator_can_have_flows_verified_now(start, systems):
     cache.answer = lambda write: Result()
     lose(cache, 1, 2)
     until(lambda: [(row["state"], row["drift"]) for row in verify(store, "cache")] == [("drift", 2)])
+    until(lambda: not queues.depth(store, queues.outbox("cache.item")))
     cache.answer = lambda write: None
     rows = [(row["flow"], row["done"], row["state"], row["repaired"]) for row in verify(store)]
     assert rows == [("erp.item", True, "verified", 0), ("cache.item", True, "verified", 2)]
