@@ -32,7 +32,6 @@ from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.commit.batches import Committer
-from crdtsync.hub.commit.turns import WriteTurns
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.links.edit import ACCUMULATING
 from crdtsync.hub.logs import cursors
@@ -101,7 +100,6 @@ class Pipeline:
         self.links = {entity: self._links_of(entity) for entity in config.entities}
         self.mergers = {entity: self._merger_of(entity) for entity in config.entities}
         self.lock = FairLock()
-        self.turns = WriteTurns()
         self.in_flight: dict[str, list[Item]] = {}  # by link prefix, the two-way writes that await their results
         self.unfollowed: set[str] = set()  # entities whose writes through the API the merger has yet to catch up with
         self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far

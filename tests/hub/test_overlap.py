@@ -1,9 +1,8 @@
-"""Reading goes on while the hub waits for its disk or for a system, as far as that is safe."""
+"""Reading goes on while the hub waits for its disk, as far as that is safe."""
 
 import threading
 
 import crdtsync
-from crdtsync.hub.commit import turns
 from crdtsync.hub.connector import Event, Page
 from tests.hub import fakes
 from tests.hub.helpers import flow, system, until
@@ -32,25 +31,3 @@ def test_a_page_that_acknowledges_waits_for_the_earlier_pages_too(hub, systems, 
     hub("[entities.item]" + system("a") + flow("a", "in"))
     until(lambda: "empty again" in steps)
     assert steps[:8] == [0, 1, "sync", 2, 3, "sync", "empty", "empty again"]
-
-
-def test_a_reader_gives_way_until_the_expected_write_begins(monkeypatch):
-    monkeypatch.setattr(turns, "GIVE_WAY_MAX", 600)
-    shared = turns.WriteTurns()
-    shared.give_way()
-    shared.expect_write("b.item")
-    reader = threading.Thread(target=shared.give_way, daemon=True)
-    reader.start()
-    shared.begin_write("another flow")
-    reader.join(0.05)
-    assert reader.is_alive()
-    shared.begin_write("b.item")
-    until(lambda: not reader.is_alive())
-
-
-def test_a_write_that_never_begins_does_not_stop_the_readers():
-    shared = turns.WriteTurns()
-    shared.expect_write("b.item")
-    reader = threading.Thread(target=shared.give_way, daemon=True)
-    reader.start()
-    until(lambda: not reader.is_alive())

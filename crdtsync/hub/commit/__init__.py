@@ -9,5 +9,4 @@ was stored changes nothing.
 | `rows`      | turns a changed record into rows, in the settled form if it fits       |
 | `batches`   | writes the rows, the maps and the change log                           |
 | `followers` | spares this node's own readers of the feed from reading a batch back   |
-| `turns`     | has the readers commit while a busy two-way flow waits for its system  |
 """

@@ -32,7 +32,6 @@ class PageReader:
         self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
         self.unstarted = set(methods)  # those that have not yielded a page yet
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
-        self._turns = pipeline.turns
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
         self._reports_backlog = False
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
@@ -92,7 +91,6 @@ class PageReader:
             self._note_gaps(page)
         moved = page.position is not None and page.position != position
         if page.events or moved:
-            self._turns.give_way()
             self._intake.apply(page.events, Origin(method, time.time()), {key: page.position} if moved else None)
             self._unsynced.add(method)
         if method in self._unsynced and page.acknowledges:

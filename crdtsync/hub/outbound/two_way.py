@@ -134,7 +134,6 @@ class TwoWay:
         """Store what has to survive a crash during the write."""
         if self._route.rules.history:
             self._pipeline.state.node.sync()  # the intents
-        self._pipeline.turns.begin_write(self._flow.name)
 
     # -- confirm
 
@@ -151,8 +150,6 @@ class TwoWay:
     def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
         """Store the results of the items.  `retry` is not final."""
         now = time.time()
-        if len(items) >= self._flow.batch_size:
-            self._pipeline.turns.expect_write(self._flow.name)
         with self._pipeline.work() as work:
             records = work.entity(self._flow.entity)
             records.load([item.write.key for item in items])
