@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -10,7 +11,7 @@ from pathlib import Path
 import crdtsync
 from crdtsync.devtools.bench.adapters import postgres_server
 from crdtsync.devtools.bench.adapters.base import Adapter
-from crdtsync.devtools.bench.adapters.hubs import ENTITY, WAIT_SECONDS, HubProcess, hub_missing
+from crdtsync.devtools.bench.adapters.hubs import ENTITY, STATUS_SECONDS, WAIT_SECONDS, HubProcess, hub_missing
 from crdtsync.devtools.bench.adapters.orders import COLUMNS, TABLE, Orders
 from crdtsync.devtools.bench.adapters.postgres_server import Postgres
 from crdtsync.devtools.bench.adapters.servers import wait_until
@@ -141,10 +142,20 @@ class HubVerifying(HubOneWay):
     title = "crdtsync hub, PostgreSQL to PostgreSQL, one way, verifying all the time"
     flow_settings = 'verify_every = "1ms"'
 
+    def start(self) -> None:
+        """Also wait until both flows have had a pass, so that the next ones are running."""
+        super().start()
+        self.wait_for(self._is_verified)
+
+    def _is_verified(self) -> bool:
+        time.sleep(STATUS_SECONDS)
+        return all(flow["verification"]["last"] for flow in self.hub.status()["flows"])
+
     def checks(self) -> list[Check]:
+        self.hub.verify()
         found = [flow["verification"] for flow in self.hub.status()["flows"]]
-        is_right = all(each["last"] is not None and not each["repaired"] for each in found)
-        return [Check("verification runs, and takes no change in flight for drift", is_right, str(found))]
+        is_right = all(each["state"] == "verified" and not each["repaired"] for each in found)
+        return [Check("verification has taken no change in flight for drift", is_right, str(found))]
 
 
 class HubTwoWay(HubOneWay):
