@@ -27,7 +27,7 @@ LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper b
 PAGE_HEADER = 24  # of LMDB 1, the larger one
 # The most puts, bytes of puts and adjacent blocks in one kernel call. They bound its memory, and are enough for it to
 # release the GIL.
-SLICE, SLICE_BYTES, RUN = 16384, 1 << 20, 64
+SLICE, SLICE_BYTES, RUN = 16384, 256 << 10, 64
 
 
 class BadBlock(lmdb.Error):
