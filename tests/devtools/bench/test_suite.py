@@ -126,7 +126,7 @@ def test_suite_is_run_reported_and_published(
         (root / publish.PAGE).read_text()
     )
     readme = (root / publish.README).read_text()
-    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**11 of the 30 judged goals are not" in readme
+    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**12 of the 32 judged goals are not" in readme
 
 
 def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -154,7 +154,7 @@ def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypa
     page = (root / publish.PAGE).read_text()
     assert "The results come from 2 separate runs, of commits abc, def." in page
     assert re.search(r"^C1, .* H4, H7, .* S10: run on 2020-01-01 at 10:00 UTC\. .* commit abc\.", page, re.M)
-    assert re.search(r"^H5, H6: run on .* commit def\.", page, re.M)
+    assert re.search(r"^H5, H6, H8: run on .* commit def\.", page, re.M)
 
 
 def test_result_of_an_earlier_method_is_marked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
