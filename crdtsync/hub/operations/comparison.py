@@ -160,8 +160,7 @@ class Comparison:
             if side.expects(merged, link)
         ]
         self._all_agreed &= not missing
-        slack = 1 if side.route.rules.history else 0  # a shop dates the hub's writes in whole seconds
-        return [each for each in missing if each.link.synced + slack < self.started]
+        return [each for each in missing if each.link.synced < self.started]
 
     def may_be_keyless(self) -> bool:
         """Whether the absent records may be those that were listed without a readable key."""

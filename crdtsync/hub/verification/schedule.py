@@ -12,6 +12,8 @@ from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.verification.attempts import Attempts
 from crdtsync.hub.verification.passes import Memory
 
+CONFIRMATIONS_MAX = 3  # in a row, for a flow that has no regular pass to show that its drift is gone
+
 
 class Purpose(Enum):
     """Of the next pass, unless a gap, a request or an answer comes first."""
@@ -30,7 +32,7 @@ class Schedule:
         self.purpose = Purpose.REGULAR
         self.request = report.request  # an operator's last one
         self.due = self._regular_turn(0 if report.error or report.drift else report.finished or report.since)
-        self._failures, self._retry_at = 0, 0.0
+        self._confirmations, self._failures, self._retry_at = 0, 0, 0.0
         self._gap_id, self._gap_seen_at = "", 0.0
 
     def _regular_turn(self, after: float) -> float:
@@ -56,8 +58,9 @@ class Schedule:
         self.due = min(self.due, self._regular_turn(0))
 
     def after_pass(self, *, to_confirm: bool, was_urgent: bool, had_gap: bool) -> None:
-        """What a confirmation finds is not confirmed again, or a repair that fails would never let the flow rest."""
-        if to_confirm and (had_gap or self.purpose is Purpose.REGULAR):
+        """Confirmations are few, or a repair that fails would never let the flow rest."""
+        self._confirmations = 0 if had_gap or self.purpose is Purpose.REGULAR else self._confirmations + 1
+        if to_confirm and self._confirmations < (1 if self.every else CONFIRMATIONS_MAX):
             self.purpose, self.due = Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM, time.time()
         else:
             self.purpose, self.due = Purpose.REGULAR, self._regular_turn(time.time())

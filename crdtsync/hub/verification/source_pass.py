@@ -123,7 +123,6 @@ class SourcePass(Pass):
         versions = {each.key: each.link.version for each in missed}  # one that has had an event since is left alone
         missed = self._compare_again(missed)
         missed = [each for each in missed if each.link.version == versions[each.key] or _has_unheard_field(each)]
-        partly = {each.key for each in missed if each.link.version > _version_of(each) and _has_unheard_field(each)}
         self.repairs.take([each.event for each in missed if each.event and not each.differences])  # echoes were lost
         missed = [each for each in missed if each.differences]
         if self._questions.is_restore and self._questions.answer != "follow":
@@ -134,7 +133,8 @@ class SourcePass(Pass):
         taken = [each for each, new in zip(missed, is_new, strict=True) if new and self._may_repair(each)]
         self.repairs.take([each.event for each in taken if each.event])
         left = [each for each in self._compare_again(missed) if self._is_missed(each)]
-        left = [each for each in left if each.key not in partly or _has_unheard_field(each)]
+        started = self._comparison.started
+        left = [each for each in left if not _has_later_state(each, started) or _has_unheard_field(each)]
         self.tally.add_repaired(len(missed) - len(left))
         for each in left:
             self.tally.add_drifted(each, self._obstacle(each) if each.differences else "")
@@ -159,11 +159,13 @@ class SourcePass(Pass):
             self._deliver_again([each for each in undelivered if not may_be_under_way(each, self._delivered_at_start)])
         if keys:
             self._timing.catch_up(time.time())  # their deletions may be on the way
+        # A shop dates the hub's writes in whole seconds, so one that seems a little older may be from during the pass.
+        before = self._comparison.started - (1 if self._side.route.rules.history else 0)
         vanished = {
             each.key: Vanished(each.link.version, each.link.ref)
             for some in chunks(keys, KEYS_AT_ONCE)
             for each in self._comparison.expected(some)
-            if each.link.exists
+            if each.link.exists and each.link.synced < before
         }
         if vanished:
             self._judge_vanished(vanished)

@@ -186,7 +186,8 @@ class Verifier:
             current = SourcePass(job) if flow.inbound else TargetPass(job)
             question = current.run()
             current.retry_refused_writes()
-            to_confirm = current.repairs.has_queued and question is None
+            drift_would_stay = current.tally.drift > 0 and not schedule.every
+            to_confirm = (current.repairs.has_queued or drift_would_stay) and question is None
             schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
             self._finish(schedule, current.tally, question, gap)
         except Abandoned:
