@@ -691,6 +691,51 @@ def test_a_key_that_a_restored_sequence_gives_out_again_overwrites_nothing(start
     until(lambda: systems["cache"].get("24", "name") == "Another order")
 
 
+def without_echoes(memory):
+    """Has the hub's writes take effect, but not show in the log."""
+
+    def answer(write):
+        memory.records["", write.key].update(write.changed)
+        return Result()
+
+    return answer
+
+
+def open_a_lasting_gap(running, erp):
+    erp.hides_rows = True
+    report_gap(erp, "lost")
+    until(lambda: verification(running, "erp")["state"] == "failed")
+
+
+def test_a_value_whose_echo_was_lost_does_not_win_against_later_edits(start, systems):
+    running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
+    erp.answer = without_echoes(erp)
+    branch.put("01", name="First")
+    until(lambda: erp.get("01", "name") == "First")
+    open_a_lasting_gap(running, erp)
+    erp.answer = lambda write: Result()  # the next write is slower than the application's
+    branch.put("01", name="Second")
+    until(lambda: systems["cache"].get("01", "name") == "Second")
+    erp.put("01", price=50)
+    until(lambda: systems["cache"].get("01", "price") == 50)
+    assert systems["cache"].get("01", "name") == "Second"
+
+
+def test_an_edit_in_a_gap_is_not_overwritten_by_the_write_whose_echo_was_lost(start, systems):
+    running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
+    erp.answer = without_echoes(erp)
+    branch.put("01", name="From the branch")
+    until(lambda: erp.get("01", "name") == "From the branch")
+    settle(running, systems)
+    erp.answer, erp.records["", "01"]["name"] = lambda write: None, "Edited in the gap"
+    open_a_lasting_gap(running, erp)
+    branch.put("01", price=50)
+    until(lambda: erp.get("01", "price") == 50)
+    settle(running, systems)
+    erp.hides_rows = False
+    until(lambda: branch.get("01", "name") == erp.get("01", "name") == "Edited in the gap")
+
+
 def test_a_brake_holds_the_deletions_of_every_flow_of_its_table(hub, systems):
     for number in range(3):
         systems["erp"].put(str(number), price=1)

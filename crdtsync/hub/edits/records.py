@@ -133,12 +133,19 @@ class RecordReader:
         """Returns whether the snapshot has edits."""
         route, event = self._route, arrival.event
         link = self._link(work, record, snapshot, own=event.own)
-        if event.own and (gap := echoes.open_gap(work, route)):
+        gap, awaited, echoed = None if route.rules.history else echoes.open_gap(work, route), {}, False
+        if gap and event.own:
             snapshot = echoes.certain_part(snapshot, link, record, gap)
+            # Until verification has judged the other fields, the hub must not write its values to them again.
+            awaited = {name: value for name, value in link.pending.items() if name not in snapshot}
+        elif gap and arrival.version >= link.version:
+            echoed = echoes.take_lost_echoes(work, route, record, snapshot, gap)
         baseline = self._is_baseline(record, link, arrival)
         if baseline:
             self._assume_totals(record, link, snapshot)
-        echoed = event.own and self._observe_echo(link, snapshot, arrival)
+        if event.own:
+            echoed = self._observe_echo(link, snapshot, arrival)
+            link.pending |= awaited
         edited = link.observe(
             route.rules, snapshot, arrival.version, arrival.time, current=bool(event.current), baseline=baseline
         )

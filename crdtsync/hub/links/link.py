@@ -169,6 +169,13 @@ class Link(Struct, array_like=True):
             self.pending = {}
         return edited
 
+    def take_echo(self, name: str, value: Any) -> None:
+        """The system has a value from the hub, although no echo has said so."""
+        self.known[name] = value
+        if self.pending.get(name, UNKNOWN) == value:
+            del self.pending[name]
+        self._note_echo(name, value)
+
     def _note_echo(self, name: str, value: Any) -> None:
         written = self.written.get(name)
         if written is not None and written.stored == value:
