@@ -695,7 +695,7 @@ def without_echoes(memory):
     """Has the hub's writes take effect, but not show in the log."""
 
     def answer(write):
-        memory.records["", write.key].update(write.changed)
+        memory.records.setdefault(("", write.key), {"id": write.key}).update(write.changed)
         return Result()
 
     return answer
@@ -707,18 +707,19 @@ def open_a_lasting_gap(running, erp):
     until(lambda: verification(running, "erp")["state"] == "failed")
 
 
-def test_a_value_whose_echo_was_lost_does_not_win_against_later_edits(start, systems):
+@pytest.mark.parametrize("key", ["01", "new"])
+def test_a_value_whose_echo_was_lost_does_not_win_against_later_edits(start, systems, key):
     running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
     erp.answer = without_echoes(erp)
-    branch.put("01", name="First")
-    until(lambda: erp.get("01", "name") == "First")
+    branch.put(key, name="First")
+    until(lambda: erp.get(key, "name") == "First")
     open_a_lasting_gap(running, erp)
     erp.answer = lambda write: Result()  # the next write is slower than the application's
-    branch.put("01", name="Second")
-    until(lambda: systems["cache"].get("01", "name") == "Second")
-    erp.put("01", price=50)
-    until(lambda: systems["cache"].get("01", "price") == 50)
-    assert systems["cache"].get("01", "name") == "Second"
+    branch.put(key, name="Second")
+    until(lambda: systems["cache"].get(key, "name") == "Second")
+    erp.put(key, price=50)
+    until(lambda: systems["cache"].get(key, "price") == 50)
+    assert systems["cache"].get(key, "name") == "Second"
 
 
 def test_an_edit_in_a_gap_is_not_overwritten_by_the_write_whose_echo_was_lost(start, systems):

@@ -43,11 +43,11 @@ def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Sn
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap) -> bool:
     """Note the values of a snapshot that the hub has probably written.  Returns whether there are any."""
     link, merged = work.link(record, route.link_prefix), record.merged.values
-    written = link.written.keys() & link.known.keys() & merged.keys()
+    written = link.written.keys() & merged.keys()
     unsure = {
         name: value
         for name, value in snapshot.items()
-        if name in written and link.known[name] not in (value, merged[name])
+        if name in written and link.known.get(name, UNKNOWN) not in (value, merged[name])
     }
     ours = {name for name, value in unsure.items() if value in (merged[name], link.pending.get(name, UNKNOWN))}
     if len(ours) < len(unsure):
