@@ -1,6 +1,7 @@
 """Undos in the store: who has asked for each, the steps that wait in the queue `merge`, and what came of them.
 
-Whoever plans an undo writes its `Request`, and the node that merges its `Outcome`.  Both expire with the change log.
+The client that plans an undo writes its `Request`, and the node that merges writes its `Outcome`.  Both expire with
+the change log.
 The structs are stored as lists of their fields, so only append.
 """
 

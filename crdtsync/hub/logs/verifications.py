@@ -73,7 +73,7 @@ def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
 
 
 def begin_report(store: State, flow: str, fingerprint: str) -> Report:
-    """The flow's report, which is stored anew if the flow is new or has changed."""
+    """The flow's report.  A flow that is new or has changed gets an empty one."""
     if (report := load_report(store, flow, fingerprint)) is None:
         report = Report(fingerprint, time.time(), has_changed=store.logs.get(state.VERIFIED + flow) is not None)
         store_report(store, flow, report)

@@ -195,5 +195,5 @@ class Renamer:
 
 
 def _with_edits(link: Link, edits: dict[str, Edit]) -> Link:
-    """A history would compute the old edits again, so it starts anew."""
+    """A history would compute the old edits again, so it is started again."""
     return replace(link, edits=edits, history=None) if edits or link.edits else replace(link)

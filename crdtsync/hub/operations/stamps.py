@@ -1,4 +1,4 @@
-"""Recognises the fields that a transform fills anew each time, such as a `synced_at`.  They cannot be compared."""
+"""Recognises the fields that a transform sets on every call, such as a `synced_at`.  They cannot be compared."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ class Reader:
         self.topics: dict[str, Topic] = {}
         self._admin: Any = None  # only it reports topic ids
         self._assigned: set[tuple[str, int]] = set()
-        self._outdated: set[tuple[str, int]] = set()  # assigned anew since the present page was fetched
+        self._outdated: set[tuple[str, int]] = set()  # reassigned since the current page was fetched
 
     def partitions(self, topic: str) -> list[int]:
         """Raises MissingTopic if the topic cannot be read."""

@@ -19,7 +19,7 @@ from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Notes, Unavailable
 from crdtsync.hub.connectors.opensearch.server import Server, reason_of
 
-GRACE_SECONDS = 5.0  # for whoever has deleted an index to create it again
+GRACE_SECONDS = 5.0  # an operator who has deleted an index gets this long to create it again
 DEFINITION_BYTES_MAX = 48_000  # compressed
 IDENTITY = ("index.uuid", "index.history.uuid")  # restoring a snapshot over an index changes only the second
 # The server sets these, or they describe a state of the old index.
@@ -71,7 +71,7 @@ class Index:
         return found or None
 
     def epoch(self) -> str:
-        """Also brings the note up to date.  Raises NotImplementedError until there is an index to tell of."""
+        """Also updates the stored note about the index.  Raises NotImplementedError until the index has existed."""
         found, known = self.definitions(), self._known()
         if found is None or not (found or known):
             raise NotImplementedError(f"The index {self.name} has no epoch yet.")

@@ -56,7 +56,7 @@ PARSERS: dict[int, Parser] = {  # by the type's OID
 
 
 def json_or_null(text: str) -> Any:
-    """The parser of a JSON column in which null is told from NULL."""
+    """The parser of a JSON column that keeps JSON's null distinct from SQL's NULL."""
     return JSON_NULL if (value := jsontext.loads(text)) is None else value
 
 

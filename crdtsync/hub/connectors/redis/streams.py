@@ -60,7 +60,7 @@ class Reader:
         self.client, self.group, self.claim_after = client, group, claim_after
         self.streams = {flow.resource: flow.options for flow in flows}
         self._stored: dict[str, bytes] = {}
-        self._unread: dict[str, int] = {}  # as far as Redis has told
+        self._unread: dict[str, int] = {}  # as last reported by Redis
 
     def pages(self, position: Any) -> Iterator[Page]:
         if isinstance(position, dict):
