@@ -97,8 +97,8 @@ ARROWS = {
 }
 # Within the hub, a folder or module imports only those before it.  The first line is shared by all.
 HUB_LAYERS = [
-    "__init__ _native codec compiled connector connector_faults expressions json_null jsontext packed pieces pii spec"
-    " spelling state tracing units",
+    "__init__ _native catalogue codec compiled connector connector_faults expressions json_null jsontext packed pieces"
+    " pii spec spelling state tracing units",
     "connectors", "links", "pages", "mapping", "logs", "config", "records", "merge", "edits", "commit", "pipeline",
     "worker", "inbound", "outbound", "runtime.roles", "operations", "upkeep", "verification", "runtime",
 ]  # fmt: skip

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
+    from crdtsync.hub.catalogue import Catalogue, Column, ForeignKey, TableDefinition
     from crdtsync.hub.config import load, parse
     from crdtsync.hub.connector import (
         IDLE_SECONDS,
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
         Receipt,
         Request,
         Result,
+        Transition,
         Unavailable,
         Write,
     )
@@ -38,10 +40,11 @@ if TYPE_CHECKING:
     from crdtsync.hub.units import Seconds
 
 _MODULES = {
+    "catalogue": ("Catalogue", "Column", "ForeignKey", "TableDefinition"),
     "config": ("load", "parse"),
     "connector": (
         "IDLE_SECONDS", "Backlog", "Connector", "Event", "Gap", "Page", "Problem", "Range", "Receipt", "Request",
-        "Result", "Unavailable", "Write",
+        "Result", "Transition", "Unavailable", "Write",
     ),
     "connector_faults": ("ConnectorBug",),
     "merge.policies": ("Candidate",),
@@ -52,9 +55,10 @@ _MODULES = {
 }  # fmt: skip
 
 __all__ = [
-    "IDLE_SECONDS", "Backlog", "Candidate", "Connector", "ConnectorBug", "Event", "Field", "Flow", "Gap", "Hub",
-    "HubConfig", "Page", "Problem", "Range", "Receipt", "Request", "Result", "Seconds", "System", "Table",
-    "Unavailable", "Write", "load", "parse", "run", "whole_value",
+    "IDLE_SECONDS", "Backlog", "Candidate", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field",
+    "Flow", "ForeignKey", "Gap", "Hub", "HubConfig", "Page", "Problem", "Range", "Receipt", "Request", "Result",
+    "Seconds", "System", "Table", "TableDefinition", "Transition", "Unavailable", "Write", "load", "parse", "run",
+    "whole_value",
 ]  # fmt: skip
 
 

@@ -14,6 +14,8 @@ letters and metrics are the hub's.  A connector overrides the methods that its s
 | `write`      | apply a batch and report on each item                                             |
 | `data_epoch` | tell when a target has lost its data                                              |
 
+A database also has `catalogue`, which describes and creates tables, and `transaction`, which joins writes.
+
 Methods block.  The hub makes one instance for each of its threads, so a connector needs no locks.  After an exception
 it closes the instance, waits, makes a new one and resumes at the last stored position.  Every call to the system needs
 a timeout.
@@ -26,10 +28,12 @@ has the checks of what a connector returns.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Literal
 
+from crdtsync.hub.catalogue import Catalogue
 from crdtsync.hub.spec import Flow, System, Table
 
 IDLE_SECONDS = 0.25  # `stream` yields a page at least this often, so that the hub can pause or stop it
@@ -152,8 +156,18 @@ class Receipt:
 
 
 @dataclass(slots=True)
+class Transition:
+    """The single change that a `Write` stands for, in a flow with `deliver = "changes"`."""
+
+    kind: Literal["create", "update", "delete"]
+    before: dict[str, Any] | None  # the record in the system's shape, as `Write.data` is; None for a creation
+    system: str = ""  # in which the change was made
+    transaction: str = ""  # of that system, if it has any
+
+
+@dataclass(slots=True)
 class Write:
-    """A record to bring up to date in a system.  A batch has at most one for each key.
+    """A record to bring up to date in a system.  A batch has at most one for each key, unless they have a `transition`.
 
     A change of a record's key is a write of the new key and a deletion of the old one.  If the connector
     `renames_in_place`, it is a write with `previous` and without data, in a batch of only such writes, in which no key
@@ -184,6 +198,7 @@ class Write:
     tracestate: str = ""
     forced: bool = False  # a repair of a target that is only written: apply it whatever version the target has
     previous: dict[str, Any] | None = None  # the key that the row has now, in the shape of `key_data`
+    transition: Transition | None = None  # then `data` is the record just after that change, and the order matters
 
 
 @dataclass(slots=True)
@@ -199,6 +214,8 @@ class Result:
     reason: str = ""
     event: Event | None = None  # the record as the system has it now.  Two-way flows learn stored forms from it
     retry_after: float = 0
+    # With `rejected`: a write of another record can cure it, as with a foreign key or a unique value.
+    curable: bool = False
 
 
 @dataclass(slots=True)
@@ -352,6 +369,17 @@ class Connector:
 
         Raise Unavailable if the system as a whole fails, and report what is wrong with one item in its result.
         """
+        raise NotImplementedError
+
+    def transaction(self) -> AbstractContextManager[None]:
+        """The calls of `write` within it take effect together at its end, or not at all if it ends with an exception.
+
+        An item that is refused must not undo the others.  A system that has this gets one writer for all its flows.
+        """
+        raise NotImplementedError
+
+    def catalogue(self) -> Catalogue:
+        """The tables of a database.  Their foreign keys order the writes."""
         raise NotImplementedError
 
     def close(self) -> None:

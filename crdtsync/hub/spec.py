@@ -14,7 +14,10 @@ from crdtsync.hub.units import Seconds
 STORE = "store"  # the system that stands for writes made through the ordinary API
 POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manual")
 # Keys of `[[flows]]` that a connector may have had first.  If its `Options` has one of them, it stays the connector's.
-LATER_KEYS = ("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max")
+LATER_KEYS = (
+    *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
+    *("deliver", "since", "when", "table_like"),
+)
 
 Count = Annotated[int, Meta(ge=1)]
 FieldType = Literal["", "string", "integer", "float", "decimal", "boolean", "date", "datetime", "list"]
@@ -141,6 +144,11 @@ class Flow(Table):
     deletes_max: Annotated[int, Meta(ge=0)] = 100  # of those that one verification infers
     explicit_deletes_max: Annotated[int, Meta(ge=0)] = 0  # a minute; 0 is no limit
     latency_max: Seconds = Seconds(1)  # 0 is no limit
+    deliver: Literal["state", "changes"] = "state"
+    since: str = ""  # with `deliver = "changes"`: the time of the first change to send.  Empty: the flow's first start
+    when: str = ""  # with `deliver = "changes"`: a condition on `old` and `new`
+    table_like: str = ""  # a system.  The hub creates the flow's table like the entity's there, and adds new columns
+    foreign_keys: dict[str, str] = {}  # of the entity
 
     @property
     def inbound(self) -> bool:
@@ -168,6 +176,9 @@ class Entity(Table):
     schema: str = ""
     rules: dict[str, str] = {}
     fields: dict[str, Field] = {}
+    foreign_keys: dict[str, str] = {}  # a field, or a column of the key -> the entity whose key it holds
+    ids: Literal["shared", "local"] = "shared"  # `local`: each database generates a key of its own for a record
+    match: str | list[str] = ""  # with local ids: the fields by which existing rows are paired
 
 
 class System(Table):

@@ -30,6 +30,7 @@ Keys = tuple[str | int, ...]
 VARIABLE = re.compile(r"\$(\$?)\{(\w+)(?::-([^}]*))?\}")
 SECRET_KEY = re.compile(r"secret|password|token|key|authorization", re.IGNORECASE)
 PASSWORD = re.compile(r"://[^/:@\s]*:([^@\s]+)@|password\s*=\s*(?:'([^']+)'|([^\s&]+))")
+FILLED_IN = ("settings", "options", "fields", "foreign_keys")  # attributes of a system or a flow that are no keys
 SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
 
 
@@ -147,7 +148,7 @@ class _Reader:
 
     def split(self, table: dict[str, Any], ours: type[T], theirs: type[Table], keys: Keys) -> tuple[T, Table]:
         """A table that has keys of the hub and keys of a connector."""
-        own = [key for key in ours.__struct_encode_fields__ if key not in ("settings", "options", "fields")]
+        own = [key for key in ours.__struct_encode_fields__ if key not in FILLED_IN]
         own = [key for key in own if key not in LATER_KEYS or key not in theirs.__struct_encode_fields__]
         self.refuse_unknown(table, keys, [*own, *theirs.__struct_encode_fields__])
         rest = {key: value for key, value in table.items() if key not in own}
@@ -194,7 +195,8 @@ class _Reader:
         if "map" in defaults and (fields := self.config.entities[table["entity"]].fields):
             defaults = {**defaults, "map": {field: path for field, path in defaults["map"].items() if field in fields}}
         flow, options = self.split({**defaults, **table}, Flow, connector.Options, keys)
-        flow.options, flow.fields = options, self.config.entities[flow.entity].fields
+        entity = self.config.entities[flow.entity]
+        flow.options, flow.fields, flow.foreign_keys = options, entity.fields, entity.foreign_keys
         return flow
 
 
