@@ -117,6 +117,10 @@ class _Server(uvicorn.Server):
                 connection.abort_if_stalled(time.monotonic())
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        # asyncio leaks a connection that it has accepted, and not set up yet, when its server closes.
+        for listening in sockets or ():
+            self._loop.remove_reader(listening)
+        await asyncio.sleep(0)
         await super().shutdown(sockets)
         for connection in self._connections():
             connection.transport.abort()

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import gc
 import os
 import socket
 import threading
+import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -247,3 +250,31 @@ def test_server_listens_on_ipv6(node: Node) -> None:
         pytest.skip("this machine has no IPv6 loopback")
     with MetricsServer(node, "[::1]:0") as server:
         assert server.address.startswith("[::1]:") and get(server, "/livez")[0] == 200
+
+
+@pytest.mark.parametrize("turns", [2, 3, 4])
+def test_connections_that_arrive_while_the_server_closes_are_closed(turns: int) -> None:
+    clients, tasks = [], []
+
+    async def connect_in_every_turn(address):
+        with suppress(ConnectionError):
+            while True:
+                clients.append(stack.enter_context(socket.create_connection(address, timeout=20)))
+                await asyncio.sleep(0)
+
+    async def app(scope, receive, send):
+        await send({"type": "http.response.start", "status": 204})
+        await send({"type": "http.response.body"})
+        tasks.append(asyncio.create_task(connect_in_every_turn(scope["server"])))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        listener._server.stop()
+
+    with ExitStack() as stack, warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        listener = asgi.Listener(app, "127.0.0.1:0", "The test")
+        send_raw(listener, b"GET / HTTP/1.1\r\n\r\n")
+        listener.close()
+        gc.collect()
+    assert clients
+    assert [str(each.message) for each in caught if each.category is ResourceWarning] == []
