@@ -6,7 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
-# `other` has no counterpart elsewhere, and is copied as text.
+OWN_PREFIXES = ("crdtsync_", "_crdtsync")  # of the names of the tables that the hub keeps for itself
+
+# `other` has no counterpart elsewhere, and is copied as text.  An array is `json`.
 ColumnKind = Literal[
     "integer", "float", "decimal", "boolean", "text", "bytes", "date", "time", "datetime", "uuid", "json", "other"
 ]
@@ -17,19 +19,21 @@ class Column:
     name: str
     kind: ColumnKind
     declared: str = ""  # the type as its own database spells it
-    size: int | None = None  # characters of a text, bytes of an integer or of binary data, digits of a decimal
+    size: int | None = None  # characters of a text, bytes of a number or of binary data, digits of a decimal
     scale: int | None = None  # digits after the point, of a decimal or of the seconds
     unsigned: bool = False
     has_zone: bool = False  # a datetime that is a moment, and not a reading of some clock
     nullable: bool = True
     generated: bool = False  # the database numbers new rows in it
     computed: bool = False  # from other columns, so it cannot be written
+    default: str = ""  # in standard SQL, if it is a constant or the present time; see `ddl.portable_default`
+    dialect: str = ""  # the type of system in which `declared` means the same.  Empty for a type that a user defined
 
 
 @dataclass(frozen=True, slots=True)
 class ForeignKey:
     columns: tuple[str, ...]
-    table: str  # as a flow's `resource` names it
+    table: str  # its `TableDefinition.name`
     referenced: tuple[str, ...]
     on_delete: str = "NO ACTION"  # as in SQL
     on_update: str = "NO ACTION"
@@ -38,12 +42,20 @@ class ForeignKey:
 
 @dataclass(frozen=True, slots=True)
 class TableDefinition:
-    name: str  # as a flow's `resource` names it
+    name: str  # the shortest `resource` that names it, in the database's own spelling
     columns: tuple[Column, ...]
     primary_key: tuple[str, ...] = ()
     unique_keys: tuple[tuple[str, ...], ...] = ()
     foreign_keys: tuple[ForeignKey, ...] = ()
-    unsupported: str = ""  # why the hub cannot follow it, such as that it is a view
+    unsupported: str = ""  # why the hub cannot follow it, such as "it is a view"
+
+    def column(self, name: str) -> Column | None:
+        return next((column for column in self.columns if column.name == name), None)
+
+    @property
+    def keys(self) -> list[tuple[str, ...]]:
+        """The primary key, if there is one, and the unique keys."""
+        return [key for key in (self.primary_key, *self.unique_keys) if key]
 
 
 class Catalogue(Protocol):

@@ -1,0 +1,184 @@
+"""Describes the tables of a SQLite file in the terms of `crdtsync.hub.catalogue`, and creates tables."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Sequence
+from contextlib import closing
+from itertools import groupby
+
+from crdtsync.hub.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors import ddl
+from crdtsync.hub.connectors.sqlite.database import Database, Row, Transaction
+from crdtsync.hub.connectors.sqlite.layout import layout_of
+
+EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
+# The first pattern that occurs in a declared type gives its kind.
+KINDS: list[tuple[str, ColumnKind]] = [
+    (r"^BOOL(EAN)?$", "boolean"),
+    (r"^JSON$", "json"),
+    (r"^(UUID|GUID)$", "uuid"),
+    (r"^(DATETIME|TIMESTAMP)", "datetime"),
+    (r"^DATE$", "date"),
+    (r"^TIME\b", "time"),
+    (r"^(DECIMAL|NUMERIC|NUMBER|MONEY)", "decimal"),
+    (r"INT(?!ERVAL)(?<!POINT)", "integer"),
+    (r"CHAR|CLOB|TEXT|STRING", "text"),
+    (r"BLOB|BINARY", "bytes"),
+    (r"REAL|FLOA|DOUB", "float"),
+]
+TYPES = {
+    "integer": "INTEGER",
+    "float": "REAL",
+    "boolean": "BOOLEAN",
+    "bytes": "BLOB",
+    "date": "DATE",
+    "time": "TIME",
+    "uuid": "UUID",
+    "json": "JSON",
+}
+DEFERRED = re.compile(r"(?<!NOT )\bDEFERRABLE\s+INITIALLY\s+DEFERRED", re.IGNORECASE)
+
+
+class SQLiteDialect(ddl.Dialect):
+    name = "sqlite"
+    numbering = "PRIMARY KEY AUTOINCREMENT"  # without the second word, the key of a deleted row is given out again
+    numbering_is_primary_key = True
+
+    def type_of(self, column: Column, table: TableDefinition) -> str:
+        if column.kind == "integer" and not column.generated and table.primary_key == (column.name,):
+            return "BIGINT"  # INTEGER would number new rows
+        if column.dialect == self.name:
+            return column.declared
+        if column.kind == "integer" and column.unsigned and (column.size or 8) >= 8 and not column.generated:
+            return "DECIMAL_TEXT(20, 0)"
+        if column.kind == "decimal":
+            digits = f"({column.size}, {column.scale or 0})" if column.size else ""
+            # A type with TEXT in its name keeps its values as they are written.
+            return f"DECIMAL{digits}" if column.size and column.size <= EXACT_DIGITS else f"DECIMAL_TEXT{digits}"
+        if column.kind == "datetime":
+            return "TIMESTAMPTZ" if column.has_zone else "DATETIME"
+        return TYPES.get(column.kind, "TEXT")
+
+
+class SQLiteCatalogue:
+    """A file that does not exist has no tables."""
+
+    def __init__(self, database: Database) -> None:
+        self._database, self._dialect = database, SQLiteDialect()
+
+    def tables(self) -> list[TableDefinition]:
+        if not self._database.path.exists():
+            return []
+        with self._database.reading() as db:
+            names = db.rows("SELECT name FROM sqlite_master WHERE type IN ('table', 'view') ORDER BY name")
+            found = [_table(db, name) for (name,) in names if not name.startswith(("sqlite_", *OWN_PREFIXES))]
+        return [table for table in found if table is not None]
+
+    def table(self, name: str) -> TableDefinition | None:
+        if not self._database.path.exists():
+            return None
+        with self._database.reading() as db:
+            return _table(db, name)
+
+    def create_tables(self, tables: Sequence[TableDefinition]) -> None:
+        self._create_file()
+        with self._database.writing() as db:
+            for statement in self._dialect.create_tables([table for table in tables if not db.has(table.name)]):
+                db.execute(statement)
+
+    def add_column(self, table: str, column: Column) -> None:
+        with self._database.writing() as db:
+            found = _table(db, table)
+            if found is not None and _spelled(found.columns, column.name) is None:
+                db.execute(self._dialect.add_column(found, column))
+
+    def _create_file(self) -> None:
+        path = self._database.path
+        if path.exists() and path.stat().st_size:
+            return
+        try:
+            with closing(sqlite3.connect(path)) as connection:
+                connection.execute("PRAGMA journal_mode = WAL")
+        except sqlite3.Error as error:
+            raise Unavailable(f"SQLite cannot create {path}: {error}. Create its folder, or correct `path`.") from None
+
+
+def _entry(db: Transaction, name: str) -> Row | None:
+    """(name as it was declared, type, first page, SQL)."""
+    query = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view') AND name = ?"
+    return next(iter(db.rows(f"{query} COLLATE NOCASE", name)), None)
+
+
+def _table(db: Transaction, resource: str) -> TableDefinition | None:
+    if (entry := _entry(db, resource)) is None:
+        return None
+    name, kind, first_page, definition = entry
+    if not first_page:
+        return TableDefinition(name, (), unsupported=f"it is a {'view' if kind == 'view' else 'virtual table'}")
+    primary = _primary_key(db, name)
+    is_row_id = len(primary) == 1 and not db.rows("SELECT 1 FROM pragma_index_list(?) WHERE origin = 'pk'", name)
+    rows = db.rows('SELECT name, type, "notnull" OR pk, dflt_value, hidden FROM pragma_table_xinfo(?)', name)
+    columns = tuple(_column(row, generated=is_row_id and row[0] == primary[0]) for row in rows)
+    unique = dict.fromkeys(tuple(index) for index in layout_of(db, name).unique if tuple(index) != primary)
+    foreign_keys = _foreign_keys(db, name, deferred=bool(DEFERRED.search(definition)))
+    return TableDefinition(name, columns, primary, tuple(unique), foreign_keys, _why_internal(db, name))
+
+
+def _why_internal(db: Transaction, name: str) -> str:
+    owner = _entry(db, name.rpartition("_")[0])
+    is_shadow = owner is not None and owner[1] == "table" and not owner[2]
+    if is_shadow and re.search(r"_(data|idx|content|docsize|config|segments|segdir|stat|node|parent|rowid)$", name):
+        return "it holds the data of a virtual table"
+    return ""
+
+
+def _primary_key(db: Transaction, table: str) -> tuple[str, ...]:
+    return tuple(name for (name,) in db.rows("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", table))
+
+
+def _column(row: Row, *, generated: bool) -> Column:
+    """The length of a text is left out, since SQLite does not enforce it."""
+    name, declared, not_null, default, hidden = row
+    upper = declared.upper()
+    kind: ColumnKind = next((kind for pattern, kind in KINDS if re.search(pattern, upper)), "other")
+    size, scale = (8 if kind in ("integer", "float") else None), (6 if kind in ("time", "datetime") else None)
+    if kind == "decimal" and (digits := re.search(r"\(\s*(\d+)\s*,\s*(\d+)\s*\)", upper)):
+        size, scale = int(digits[1]), int(digits[2])
+    return Column(
+        name,
+        kind,
+        declared,
+        size,
+        scale,
+        has_zone=kind == "datetime" and upper.endswith(("TZ", "WITH TIME ZONE")),
+        nullable=not not_null,
+        generated=generated,
+        computed=bool(hidden),
+        default=ddl.portable_default(kind, default),
+        dialect=SQLiteDialect.name if re.fullmatch(r"[\w ]*(\([\d, ]+\))?", declared) else "",
+    )
+
+
+def _spelled(columns: Sequence[Column], name: str) -> str | None:
+    """SQLite ignores the case of ASCII letters in a name."""
+    return next((column.name for column in columns if column.name.encode().lower() == name.encode().lower()), None)
+
+
+def _foreign_keys(db: Transaction, table: str, *, deferred: bool) -> tuple[ForeignKey, ...]:
+    """SQLite does not say which are deferred, so all are if the table's SQL defers one."""
+    query = 'SELECT id, "table", "from", "to", on_delete, on_update FROM pragma_foreign_key_list(?)'
+    found = []
+    for _, group in groupby(db.rows(f"{query} ORDER BY id DESC, seq", table), lambda row: row[0]):
+        rows = list(group)
+        _, parent, _, to, on_delete, on_update = rows[0]
+        if (entry := _entry(db, parent)) is None or not entry[2]:
+            continue
+        query_spelling = "SELECT name FROM pragma_table_xinfo(?) WHERE name = ? COLLATE NOCASE"
+        referenced = tuple(db.one(query_spelling, parent, row[3]) for row in rows) if to else _primary_key(db, parent)
+        if len(referenced) == len(rows) and all(referenced):
+            columns = tuple(row[2] for row in rows)
+            found.append(ForeignKey(columns, entry[0], referenced, on_delete, on_update, deferred))
+    return tuple(found)
