@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -38,6 +38,12 @@ AS_BYTES = dict.fromkeys(extensions.string_types, extensions.BYTES)
 UNCHECKED_ENCODINGS = {"SQL_ASCII": "utf-8", **{f"WIN{page}": f"cp{page}" for page in (874, *range(1250, 1259))}}
 AS_STORED = "SELECT set_config('client_encoding', current_setting('server_encoding'), {local})"  # converts no text
 OPEN_TRANSACTION = (extensions.TRANSACTION_STATUS_INTRANS, extensions.TRANSACTION_STATUS_INERROR)
+# Begin, commit and roll back.  What a write has told the planner must not last for the next table's.
+SAVEPOINT = (
+    "SAVEPOINT crdtsync",
+    "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_nestloop TO DEFAULT; RELEASE crdtsync",
+    "ROLLBACK TO crdtsync; RELEASE crdtsync",
+)
 
 OTHER_KINDS = {"v": "a view", "m": "a materialized view", "f": "a foreign table", "S": "a sequence", "i": "an index"}
 
@@ -177,6 +183,7 @@ class Database:
         self._opened: list[Any] = []
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
         self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
+        self.is_joined = False  # within `joined`
 
     def connect(self, factory: Any = None) -> Any:
         """Another connection, which `close` closes too."""
@@ -195,11 +202,30 @@ class Database:
     def connection(self) -> Any:
         return self.connect()
 
+    @property
+    def in_transaction(self) -> bool:
+        return "connection" in self.__dict__ and self.connection.info.transaction_status in OPEN_TRANSACTION
+
     def close(self) -> None:
         self.__dict__.pop("connection", None)
         self._prepared = set()
         while self._opened:
             self._opened.pop().close()
+
+    @contextmanager
+    def joined(self, *, defers: bool) -> Iterator[None]:
+        """One transaction for all statements within it.  A `Transaction` is a savepoint meanwhile.
+
+        `defers`: whether the constraints that can be deferred are checked at the commit, or after each statement.
+        """
+        with Transaction(self) as transaction:
+            transaction.query(f"SET CONSTRAINTS ALL {'DEFERRED' if defers else 'IMMEDIATE'}")
+            self.is_joined = True
+            try:
+                yield
+            finally:
+                self.is_joined = False
+            transaction.add("SELECT")  # fails if an error has aborted the transaction, which COMMIT would hide
 
     def query(self, statement: str, *parameters: Any, as_text: bool = False) -> list[Any]:
         """The rows of a statement.  One that holds users' names takes `literal` values, because a name may have a %."""
@@ -241,10 +267,11 @@ class Database:
         literal = self.literal(argument)
         if self._prepared is not None:
             try:
-                if name not in self._prepared:
-                    self.query(f"PREPARE {name} AS {statement}")
-                    self._prepared.add(name)
-                return self.query(f"EXECUTE {name} ({literal})")
+                with Transaction(self) if self.is_joined else nullcontext(self) as session:
+                    if name not in self._prepared:
+                        session.query(f"PREPARE {name} AS {statement}")
+                        self._prepared.add(name)
+                    return session.query(f"EXECUTE {name} ({literal})")
             except (errors.InvalidSqlStatementName, errors.DuplicatePreparedStatement):
                 self._prepared = None  # a pooler gives each transaction another session
         return self.query(statement.replace("$1", literal))
@@ -308,21 +335,28 @@ class Database:
 
 
 class Transaction:
-    """A context that commits at its end, or rolls back.  Statements without a result share a later round trip."""
+    """A context that commits at its end, or rolls back.  Statements without a result share a later round trip.
+
+    Within `Database.joined` it is a savepoint.
+    """
 
     def __init__(self, db: Database) -> None:
-        self._db, self._unsent = db, ["BEGIN"]
+        begin, self._commit, self._rollback = SAVEPOINT if db.is_joined else ("BEGIN", "COMMIT", "ROLLBACK")
+        self._db, self._unsent = db, [begin]
+        self._has_begun = False
 
     def __enter__(self) -> Transaction:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        is_committed = False
         try:
             if kind is None:
-                self.query("COMMIT")
+                self.query(self._commit)
+                is_committed = True
         finally:
-            if self._db.connection.info.transaction_status in OPEN_TRANSACTION:
-                self._db.query("ROLLBACK")
+            if self._has_begun and not is_committed and self._db.in_transaction:
+                self._db.query(self._rollback)
 
     def add(self, statement: str) -> None:
         """Run a statement before the next query, which raises its error."""
@@ -330,4 +364,8 @@ class Transaction:
 
     def query(self, statement: str, *, as_text: bool = False) -> list[Any]:
         statements, self._unsent = [*self._unsent, statement], []
-        return self._db.query("; ".join(statements), as_text=as_text)
+        text = "; ".join(statements)
+        if not text.isascii():
+            text.encode()  # raises before anything is sent, so that no savepoint is taken to exist
+        self._has_begun = True
+        return self._db.query(text, as_text=as_text)

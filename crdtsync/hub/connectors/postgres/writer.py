@@ -1,7 +1,7 @@
 """Writes a batch in one transaction, with one statement for each set of columns.
 
 If the server refuses a batch, the halves are tried on their own, down to the rows at fault.  Unlike savepoints, that
-also finds the rows that fail a deferred constraint.
+also finds the rows that fail a deferred constraint.  Within `Connector.transaction`, each attempt is a savepoint.
 
 A table is *simple* if it has a unique index on the flow's key and nothing reacts to a write (`Relation.reactive`).
 There, rows that look new are looked up before they are updated, and RETURNING shows rows as they will be committed.
@@ -32,6 +32,7 @@ from crdtsync.hub.spec import Flow
 
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
 REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
+CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: a foreign key, or a value that is taken
 # Find a batch's keys in the index and join them by hash, whatever the statistics say.  With those of a smaller or empty
 # table, the planner reads all of it for each batch, or compares every row with every key.
 BY_INDEX = "SET LOCAL enable_seqscan = off; SET LOCAL enable_nestloop = off; SET LOCAL jit = off"
@@ -92,10 +93,11 @@ class Writer:
                 return self._attempt(batch, again=False)  # somebody else may have just inserted the key
             reason = error.diag.message_primary or ""  # the detail, and what follows a colon, quote the row's values
             reason = reason.partition(': "')[0] if self.flow.pii else reason
+            curable = error.pgcode in CURABLE
         except UnicodeError:
-            reason = "it has text that is not valid Unicode"
+            reason, curable = "it has text that is not valid Unicode", False
         if len(batch) == 1:
-            return {batch[0]: Result("rejected", f"PostgreSQL refused the row: {reason}.")}
+            return {batch[0]: Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=curable)}
         return self._attempt(batch[: len(batch) // 2]) | self._attempt(batch[len(batch) // 2 :])
 
     def _meeting_other_keys(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:

@@ -50,6 +50,20 @@ class Transaction:
                 size += sum([len(value) for value in row if type(value) in (str, bytes)])
         return rows, False
 
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        """An exception undoes what was done within it.  A trigger may have ended the whole transaction by then."""
+        self.execute("SAVEPOINT crdtsync")
+        try:
+            yield
+        except BaseException:
+            if self.connection.in_transaction:
+                self.execute("ROLLBACK TO crdtsync")
+            raise
+        finally:
+            if self.connection.in_transaction:
+                self.execute("RELEASE crdtsync")
+
     def has(self, name: str) -> bool:
         """Whether there is such a table or view."""
         return bool(self.rows("SELECT 1 FROM pragma_table_info(?) LIMIT 1", name))
@@ -58,10 +72,15 @@ class Transaction:
 class Database:
     def __init__(self, folder: Path, file_name: str, timeout: float) -> None:
         self.path, self.file_name, self._timeout = (folder / file_name).absolute(), file_name, timeout
+        self.joined: Transaction | None = None  # while it is set, `reading` and `writing` take part in it
 
     @contextmanager
     def reading(self) -> Iterator[Transaction]:
         """One snapshot.  A connection that is read-only takes no exclusive lock when it closes."""
+        if self.joined is not None:
+            with self._unavailable_on_error():
+                yield self.joined
+            return
         with self._connection("ro", self._timeout) as connection:
             connection.execute("BEGIN")
             yield Transaction(connection, self.file_name)
@@ -69,6 +88,10 @@ class Database:
     @contextmanager
     def writing(self, *, wait: bool = True) -> Iterator[Transaction]:
         """Commits unless there is an exception.  Raises Busy if another writer does not finish in time."""
+        if self.joined is not None:
+            with self._unavailable_on_error(), self.joined.savepoint():
+                yield self.joined
+            return
         with self._connection("rw", self._timeout if wait else 0) as connection:
             connection.execute("PRAGMA foreign_keys = ON")
             with connection:
@@ -83,10 +106,17 @@ class Database:
         if not self.path.is_file():
             raise Unavailable(f"The database {self.path} does not exist. Create it, or correct `path`.")
         address = f"{self.path.as_uri()}?mode={mode}"
+        with (
+            self._unavailable_on_error(),
+            closing(sqlite3.connect(address, timeout=timeout, isolation_level=None, uri=True)) as connection,
+        ):
+            connection.text_factory = values.text
+            yield connection
+
+    @contextmanager
+    def _unavailable_on_error(self) -> Iterator[None]:
         try:
-            with closing(sqlite3.connect(address, timeout=timeout, isolation_level=None, uri=True)) as connection:
-                connection.text_factory = values.text
-                yield connection
+            yield
         except sqlite3.Error as error:
             is_busy = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
             raise (Busy if is_busy else Unavailable)(f"SQLite cannot use {self.file_name}: {error}.") from None

@@ -7,7 +7,7 @@ import sqlite3
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.sql import KEY_TAKEN
 from crdtsync.hub.connectors.sqlite import values
-from crdtsync.hub.connectors.sqlite.writer import Key, Record, Refused, Writer
+from crdtsync.hub.connectors.sqlite.writer import Key, Record, Refused, Writer, rejection
 
 
 class Renamer(Writer):
@@ -23,10 +23,10 @@ class Renamer(Writer):
         try:
             self._update(old, write.key_data)
         except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError) as error:
-            raise Refused(f"SQLite refused the row: {error}.") from None
+            raise Refused(rejection(error)) from None
         new, _ = self._find(write, write.key_data, is_new=True)
         if new is None:
-            raise Refused(self._owners.refusal(write).reason)
+            raise Refused(self._owners.refusal(write))
         if self._parts(new) != self._parts(old):
             self._owners.release([values.key_text(part) for part in self._parts(old)])
         return self._result(old, new)

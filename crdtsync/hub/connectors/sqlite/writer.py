@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of
+from crdtsync.hub.connectors.sqlite.database import Transaction
 from crdtsync.hub.connectors.sqlite.layout import layout_of
 from crdtsync.hub.connectors.sqlite.triggers import same_key
 from crdtsync.hub.spec import Flow
@@ -25,6 +26,24 @@ Key = dict[str, Any]  # has the key's columns
 
 class Refused(Exception):
     """A row of a batch has failed the complete transaction."""
+
+    def __init__(self, result: Result) -> None:
+        super().__init__(result.reason)
+        self.result = result
+
+
+def rejection(error: Exception) -> Result:
+    """The message tells the kind of constraint, since ON DELETE RESTRICT has the error code of a trigger."""
+    curable = str(error).startswith(("FOREIGN KEY constraint", "UNIQUE constraint"))
+    return Result("rejected", f"SQLite refused the row: {error}.", curable=curable)
+
+
+def commit(db: Transaction) -> None:
+    """Raises Refused, if a deferred constraint fails."""
+    try:
+        db.connection.commit()
+    except sqlite3.IntegrityError as error:
+        raise Refused(rejection(error)) from None
 
 
 class Writer:
@@ -45,10 +64,7 @@ class Writer:
 
     def commit(self) -> None:
         """Raises Refused, if a deferred constraint fails."""
-        try:
-            self._db.connection.commit()
-        except sqlite3.IntegrityError as error:
-            raise Refused(f"SQLite refused the row: {error}.") from None
+        commit(self._db)
 
     def _write(self, write: Write) -> Result:
         if reason := sql.unknown_column(self._flow, write, self._layout.columns):
@@ -59,13 +75,12 @@ class Writer:
                 return self._owners.refusal(write)
             self._apply(write, old)
         except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError) as error:
-            reason = f"SQLite refused the row: {error}."
             if not self._db.connection.in_transaction:
-                raise Refused(reason) from None
-            return Result("rejected", reason)
+                raise Refused(rejection(error)) from None
+            return rejection(error)
         new, is_taken = self._find(write, write.key_data, is_new=old is None and not write.deleted)
         if is_taken and old is None and not write.deleted:
-            raise Refused(self._owners.refusal(write).reason)
+            raise Refused(self._owners.refusal(write))
         return self._result(old, new)
 
     def _find(self, write: Write, key: Key, *, is_new: bool = False) -> tuple[Record | None, bool]:
