@@ -1,0 +1,78 @@
+"""What a database does for local ids.  `crdtsync.hub.ids` has the logic and the SQL that all databases share."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from typing import Any, ClassVar, Protocol, runtime_checkable
+
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.spec import Flow
+
+
+def pair_table_name(system: str) -> str:
+    return f"crdtsync_{system}_ids"
+
+
+class Numbering(ABC):
+    """How one database numbers the rows of its tables.  A flow's id is the only column of its key.
+
+    Each method works within the connector's `transaction` if one is open, and otherwise commits by itself.  It sees
+    all that was committed before the call, and raises Unavailable if the database fails.
+    """
+
+    text_type: ClassVar[str] = "text"  # holds 512 bytes, compares exactly, and two of them fit into an index
+    table_options: ClassVar[str] = ""  # what follows CREATE TABLE (...)
+    for_update: ClassVar[str] = " FOR UPDATE"
+
+    def quote(self, name: str) -> str:
+        return sql.quote(name)
+
+    def table(self, resource: str) -> str:
+        """A table in SQL."""
+        return self.quote(resource)
+
+    def text(self, value: str) -> str:
+        """A constant in SQL."""
+        return sql.literal(value)
+
+    @abstractmethod
+    def query(self, statement: str) -> list[Any]:
+        """The rows of a statement, if it has any.  Texts are str."""
+
+    @abstractmethod
+    def has_table(self, resource: str) -> bool: ...
+
+    @abstractmethod
+    def version(self, flow: Flow) -> int:
+        """Higher than the versions of all committed changes, and no higher than those of the open transaction."""
+
+    @abstractmethod
+    def reserve(self, flow: Flow, highest: int) -> int:
+        """Have the database number new rows above `highest`.  It is called outside a transaction.
+
+        Returns the highest id that it has handed out before, or 0.  The ids in between are the hub's.
+        """
+
+    def take(self, flow: Flow, count: int) -> list[int] | None:
+        """Ids for new rows, which nobody else will get.  None if the database numbers a row only in `insert`."""
+        return None
+
+    def insert(self, flow: Flow, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
+        """Like `Connector.write`, for new rows whose `key_data` is empty.  Returns each id, or None with a refusal."""
+        raise NotImplementedError
+
+    def watch(self, flow: Flow) -> None:  # noqa: B027
+        """For a database that `reuses_ids`: have it note from now on when it gives an id to a second row."""
+
+    def reuses_ids(self, flow: Flow) -> bool:
+        """Whether a new row may get the id of a deleted one."""
+        return False
+
+
+@runtime_checkable
+class NumbersRows(Protocol):
+    """A connector that supports local ids.  It also has `transaction` and `catalogue`."""
+
+    def numbering(self) -> Numbering: ...
