@@ -4,6 +4,7 @@
 |---------------|-----------------------------------------------------------|
 | `settings`    | the keys of the hub file                                  |
 | `database`    | connections, and what the catalog says about a table      |
+| `catalogue`   | describes and creates tables, in shared terms             |
 | `values`      | PostgreSQL's text format to Python values, and JSON back  |
 | `rows`        | rows to events, and their versions                        |
 | `pgoutput`    | the parser of the replication protocol                    |
@@ -37,6 +38,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors.postgres import checks
+from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.epoch import Epochs
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
@@ -98,6 +100,9 @@ class Postgres(Connector):
             if after is None or snapshot is None or snapshot.table != self.db.table(flow.resource):
                 snapshot = self._passes[flow.name] = Snapshot(self.db, flow, self.flows, self._offset_for(flow))
             return snapshot.read_range(after, until, known)
+
+    def catalogue(self) -> PostgresCatalogue:
+        return PostgresCatalogue(self.db)
 
     def data_epoch(self, flow: Flow) -> str:
         with unavailable_on_error():

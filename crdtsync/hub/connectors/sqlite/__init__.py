@@ -4,6 +4,7 @@
 |-------------------|---------------------------------------------------------------------|
 | `database.py`     | the file, and transactions on it                                    |
 | `layout.py`       | what the catalogue says about a table                               |
+| `catalogue.py`    | describes and creates tables, in terms that all databases share     |
 | `change_table.py` | the recorded changes, and the positions that reveal a restore       |
 | `triggers.py`     | the SQL that records them                                           |
 | `installation.py` | renews the triggers after a migration, and notes what they missed   |
@@ -25,6 +26,7 @@ from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unav
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import checks
+from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.follower import Follower
@@ -60,6 +62,9 @@ class SQLite(Connector):
     def check(self) -> list[Problem]:
         with self._database.writing() as db:  # which fails if the file cannot be written
             return list(checks.problems(db, self.flows))
+
+    def catalogue(self) -> SQLiteCatalogue:
+        return SQLiteCatalogue(self._database)
 
     def data_epoch(self, flow: Flow) -> str:
         expected = self._stamps.committed()
