@@ -28,6 +28,7 @@ if TYPE_CHECKING:
         Receipt,
         Request,
         Result,
+        TransactionRefused,
         Transition,
         Unavailable,
         Write,
@@ -44,7 +45,7 @@ _MODULES = {
     "config": ("load", "parse"),
     "connector": (
         "IDLE_SECONDS", "Backlog", "Connector", "Event", "Gap", "Page", "Problem", "Range", "Receipt", "Request",
-        "Result", "Transition", "Unavailable", "Write",
+        "Result", "TransactionRefused", "Transition", "Unavailable", "Write",
     ),
     "connector_faults": ("ConnectorBug",),
     "merge.policies": ("Candidate",),
@@ -57,8 +58,8 @@ _MODULES = {
 __all__ = [
     "IDLE_SECONDS", "Backlog", "Candidate", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field",
     "Flow", "ForeignKey", "Gap", "Hub", "HubConfig", "Page", "Problem", "Range", "Receipt", "Request", "Result",
-    "Seconds", "System", "Table", "TableDefinition", "Transition", "Unavailable", "Write", "load", "parse", "run",
-    "whole_value",
+    "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition", "Unavailable", "Write",
+    "load", "parse", "run", "whole_value",
 ]  # fmt: skip
 
 

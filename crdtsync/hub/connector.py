@@ -51,6 +51,17 @@ class Unavailable(Exception):
         self.retry_after = retry_after
 
 
+class TransactionRefused(Exception):
+    """A row has failed all of a `Connector.transaction`, as with a deferred constraint.  Nothing has taken effect.
+
+    The hub tries once more, and then in ever smaller transactions.  `reason` and `curable` are those of a `Result`.
+    """
+
+    def __init__(self, reason: str, *, curable: bool = False) -> None:
+        super().__init__(reason)
+        self.reason, self.curable = reason, curable
+
+
 @dataclass(slots=True)
 class Event:
     """The state of one record in a system at one moment, or its deletion."""
@@ -374,7 +385,8 @@ class Connector:
     def transaction(self) -> AbstractContextManager[None]:
         """The calls of `write` within it take effect together at its end, or not at all if it ends with an exception.
 
-        An item that is refused must not undo the others.  A system that has this gets one writer for all its flows.
+        An item that is refused must not undo the others.  Where that cannot be helped, raise TransactionRefused, in
+        `write` or at the end.  A system that has this gets one writer for all its flows.  It is not nested.
         """
         raise NotImplementedError
 

@@ -32,11 +32,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
+import psycopg2
+
+from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors.postgres import checks
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
@@ -49,7 +51,7 @@ from crdtsync.hub.connectors.postgres.replication import Replication
 from crdtsync.hub.connectors.postgres.rows import passes_as_it_is
 from crdtsync.hub.connectors.postgres.settings import Options, Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
-from crdtsync.hub.connectors.postgres.writer import Writer
+from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS, Writer
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.spec import Flow, System
 
@@ -71,6 +73,7 @@ class Postgres(Connector):
         self._epochs = Epochs(self.db)
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
         self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
+        self._was_refused = False  # the last transaction was, at its commit
 
     @classmethod
     def renames_in_place(cls, flow: Flow) -> bool:
@@ -114,6 +117,22 @@ class Postgres(Connector):
             kind = Renamer if writes and writes[0].previous is not None else Writer
             offset = self._offset_for(flow) or 0
             return kind(self.db, flow, self.flows, slot, offset, RowOwners(self, flow)).write(writes)
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """After one that was refused, the next defers no constraint, so that its results show the rows at fault."""
+        defers, self._was_refused = not self._was_refused, False
+        with unavailable_on_error():
+            try:
+                with self.db.joined(defers=defers):
+                    yield
+            except psycopg2.Error as error:
+                if not (error.pgcode or "").startswith(REFUSALS):
+                    raise
+                self._was_refused = True
+                reason = (error.diag.message_primary or "").partition(': "')[0]  # the rest quotes the row's values
+                curable = error.pgcode in CURABLE
+                raise TransactionRefused(f"PostgreSQL refused the row: {reason}.", curable=curable) from None
 
     def close(self) -> None:
         self.db.close()

@@ -22,7 +22,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
+from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import checks
@@ -34,7 +34,7 @@ from crdtsync.hub.connectors.sqlite.renames import Renamer
 from crdtsync.hub.connectors.sqlite.scanning import Scanner
 from crdtsync.hub.connectors.sqlite.settings import Settings
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
-from crdtsync.hub.connectors.sqlite.writer import Refused, Writer
+from crdtsync.hub.connectors.sqlite.writer import Refused, Writer, commit
 from crdtsync.hub.spec import Flow, System
 
 
@@ -47,6 +47,7 @@ class SQLite(Connector):
         super().__init__(system, flows, folder)
         self._database = Database(folder, self.settings.path, self.settings.timeout)
         self._inbound = [flow for flow in flows if flow.inbound]
+        self._stamp = 0  # the last that was written
 
     @property
     def _stamps(self) -> WriteStamps:
@@ -93,21 +94,39 @@ class SQLite(Connector):
             return Scanner(changes, flow).read_range(after, until, known)
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        joined = self._database.joined
         try:
             with self._versioned(flow, self._database.writing) as changes:
                 kind = Renamer if writes and writes[0].previous is not None else Writer
                 writer = kind(changes, flow, RowOwners(self, flow))
                 results = writer.write(writes)
-                stamp = None if self._is_read(flow) else self._stamps.stamp(changes.db)
-                writer.commit()
+                self._stamp = self._stamp if self._is_read(flow) else self._stamps.stamp(changes.db)
+                if joined is None:
+                    commit(changes.db)
         except Refused as error:
+            if joined is not None and not joined.connection.in_transaction:
+                raise TransactionRefused(error.result.reason, curable=error.result.curable) from None
             if len(writes) == 1:
-                return [Result("rejected", str(error))]
+                return [error.result]
             half = len(writes) // 2
             return self.write(flow, writes[:half]) + self.write(flow, writes[half:])
-        if stamp is not None:
-            self._stamps.confirm(stamp)
+        if joined is None and not self._is_read(flow):
+            self._stamps.confirm(self._stamp)
         return results
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        before = self._stamp
+        try:
+            with self._database.writing() as self._database.joined:
+                yield
+                commit(self._database.joined)
+        except Refused as error:
+            raise TransactionRefused(error.result.reason, curable=error.result.curable) from None
+        finally:
+            self._database.joined = None
+        if self._stamp != before:
+            self._stamps.confirm(self._stamp)
 
     def _is_read(self, flow: Flow) -> bool:
         return any(other.resource == flow.resource for other in self._inbound)

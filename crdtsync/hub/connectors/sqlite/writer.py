@@ -62,10 +62,6 @@ class Writer:
         """Raises Refused."""
         return [self._write(write) for write in writes]
 
-    def commit(self) -> None:
-        """Raises Refused, if a deferred constraint fails."""
-        commit(self._db)
-
     def _write(self, write: Write) -> Result:
         if reason := sql.unknown_column(self._flow, write, self._layout.columns):
             return Result("rejected", reason)

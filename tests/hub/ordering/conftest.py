@@ -1,0 +1,62 @@
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from tests.hub.servers.postgres import execute, postgres_server  # noqa: F401
+
+
+class Postgres:
+    kind = "postgres"
+
+    def __init__(self, server):
+        self.server, self.name = server, server.create_database()
+        self.dsn = server.dsn(self.name)
+        self.settings = f'{{ type = "postgres", dsn = "{self.dsn}", slot = "{self.name}" }}'
+
+    def run(self, script):
+        """In one transaction."""
+        execute(self.dsn, script)
+
+    def rows(self, query):
+        return execute(self.dsn, query)
+
+
+class SQLite:
+    kind = "sqlite"
+
+    def __init__(self, path):
+        self.path, self.settings = path, f'{{ type = "sqlite", path = "{path}" }}'
+        self.rows("PRAGMA journal_mode = WAL")
+
+    def run(self, script):
+        """In one transaction."""
+        with closing(sqlite3.connect(self.path, timeout=20)) as db:
+            db.executescript(f"PRAGMA foreign_keys = ON; BEGIN IMMEDIATE; {script}; COMMIT")
+
+    def rows(self, query):
+        with closing(sqlite3.connect(self.path, timeout=20)) as db:
+            return db.execute(query).fetchall()
+
+
+@pytest.fixture
+def database(request, tmp_path):
+    """`database(kind)` makes an empty one.  Ask for it before `hub`, so that the hub stops first."""
+    made = []
+
+    def make(kind):
+        if kind == "postgres":
+            made.append(Postgres(request.getfixturevalue("postgres_server")))
+        else:
+            made.append(SQLite(tmp_path / f"{len(made)}.db"))
+        return made[-1]
+
+    yield make
+    for each in made:
+        if each.kind == "postgres":
+            each.server.drop_database(each.name)
+
+
+@pytest.fixture(params=["postgres", "sqlite"])
+def target(request, database):
+    return database(request.param)
