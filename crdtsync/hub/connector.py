@@ -170,15 +170,15 @@ class Receipt:
 class Transition:
     """The single change that a `Write` stands for, in a flow with `deliver = "changes"`."""
 
-    kind: Literal["create", "update", "delete"]
-    before: dict[str, Any] | None  # the record in the system's shape, as `Write.data` is; None for a creation
+    kind: Literal["create", "update", "delete", "snapshot"]  # a snapshot is no change: a backfill has asked for it
+    before: dict[str, Any] | None  # the record, as `Write.data` is; None for a creation, a snapshot and an erasure
     system: str = ""  # in which the change was made
     transaction: str = ""  # of that system, if it has any
 
 
 @dataclass(slots=True)
 class Write:
-    """A record to bring up to date in a system.  A batch has at most one for each key, unless they have a `transition`.
+    """A record to bring up to date in a system.  A batch has at most one for each key.
 
     A change of a record's key is a write of the new key and a deletion of the old one.  If the connector
     `renames_in_place`, it is a write with `previous` and without data, in a batch of only such writes, in which no key

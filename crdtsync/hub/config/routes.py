@@ -54,6 +54,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             exact=connector.marks_own_writes and not history,
             places=state.digest(flow.entity, link_name(reader) if reader.inbound else [flow.name])[:12],
             moves_rows=writer.outbound
+            and writer.deliver == "state"
             and not (writer.dry_run or reader.dry_run)
             and connector.renames_in_place(writer),
         )
@@ -78,6 +79,8 @@ def _policies(config: HubConfig, flow: Flow) -> dict[str, str]:
 
 
 def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
+    if flow.deliver == "changes":  # with another `map` or `when` it goes on where it was, so that it skips no change
+        return state.digest(flow.entity, flow.system, flow.deliver, flow.dry_run)[:8]
     shape: list[object] = [
         flow.resource,
         flow.key,

@@ -37,11 +37,15 @@ class RecordReader:
         self._keys = KeyReader(route, self._key_changes, self._overlaps)
         self.settled = SettledEdits(route, validator)
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
+        flows = [each.flow for each in routes if each.flow.entity == route.flow.entity]
+        self._merges_each_event = any(flow.deliver == "changes" for flow in flows)
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Raises Invalid, and has then changed no link, except by a rename.  It may commit the unit of work."""
         if reading.filtered and self._filter.is_stranger(work, reading) and self._keys.is_ordinary(work, reading):
             return reading.finding("filtered")
+        if self._merges_each_event and self._follows_unmerged_edit(work, reading):
+            work.flush()
         located, event = self._keys.locate(work, reading), reading.arrival.event
         if located.is_placed and event.deleted:
             work.flush()
@@ -49,6 +53,18 @@ class RecordReader:
         if located.is_placed and event.deleted:
             self._key_changes.finish_deletion(work, reading, located)
         return finding if located.refusal is None else reading.finding("quarantined", [], located.refusal)
+
+    def _follows_unmerged_edit(self, work: Work, reading: Reading) -> bool:
+        """One merge for both would log nothing of a value that changes back, or of a record that comes and goes.
+
+        A transaction that deletes a row and inserts it again still only updates the record; see `_link`.
+        """
+        record = work.entity(self._flow.entity).expanded.get(reading.key or "")
+        if record is None or not record.to_merge:
+            return False
+        transaction = reading.arrival.event.transaction
+        is_deleted = self._route.link_prefix + record.key in work.before_deletion
+        return not (is_deleted and transaction and transaction == record.cause.transaction)
 
     def _take(self, work: Work, reading: Reading, located: Located) -> Finding:
         arrival, event, entity = reading.arrival, reading.arrival.event, self._flow.entity

@@ -29,7 +29,7 @@ class Source:
         with closing(new_connector(pipeline.config, system)) as connector:
             methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
             flows = [flow for flow in connector.flows if flow.verify and not (flow.movements or flow.dry_run)]
-            self.verified = {flow.name for flow in flows if connector.lists_records(flow)}
+            self.verified = {flow.name for flow in flows if flow.deliver == "state" and connector.lists_records(flow)}
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
         self.gaps = self._intake.gaps
         self._flows = [route.flow for route in self._intake.routes]
