@@ -19,6 +19,7 @@ from crdtsync.devtools.bench.results import Check, Sample, load
 from crdtsync.devtools.bench.sample import Task, params_of
 from crdtsync.devtools.bench.targets import KEEPS
 from crdtsync.errors import EnvironmentFault
+from tests.lengths import ALL_CASES
 
 ALL = [workload.find(name) for name in workload.names()]
 IDS = [each.name for each in ALL]
@@ -64,12 +65,13 @@ def test_every_driver_and_adapter_is_used() -> None:
 
 @pytest.mark.parametrize("found", {each.driver: each for each in ALL}.values(), ids=lambda found: found.name)
 def test_driver_measures_and_checks(found: workload.Workload, tmp_path: Path) -> None:
-    """Run each driver in this process, on crdtsync and on every installed peer system.
+    """Run each driver in this process, on crdtsync, and with ALL_CASES on every installed peer system.
 
     Running in a subprocess is tested once, below.
     """
     module = driver(found.driver)
-    for system in (name for name in found.systems if name not in SLOW and not adapter(name).missing()):
+    systems = [name for name in found.systems if ALL_CASES or name.startswith(("crdtsync", "hub-"))]
+    for system in (name for name in systems if name not in SLOW and not adapter(name).missing()):
         place = tmp_path / system
         place.mkdir()
         task = Task(found.driver, system, found.at("quick"), str(place), seed=1)

@@ -36,6 +36,7 @@ def test_report_totals_match_the_individual_seeds(tmp_path, capsys) -> None:
     assert (tmp_path / "campaign.txt").read_text() == capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_campaign_resumes_where_it_stopped(tmp_path, capsys) -> None:
     """The totals match those of a single run. Resuming with a different first seed or options is rejected."""
     parts = ["--report", str(tmp_path), "--resume"]
@@ -72,6 +73,7 @@ def test_failed_seeds_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     assert report.failed and f"{len(report.failed)} failed" in report.text()
 
 
+@pytest.mark.long
 def test_failed_seed_is_rerun_on_resume(monkeypatch: pytest.MonkeyPatch) -> None:
     """The checker that failed it may have been fixed since."""
     with monkeypatch.context() as patch:

@@ -46,6 +46,7 @@ print([run(seed, plan=plan.draw(seed, {FEATURES})).trace_hash for seed in range(
     assert result.stdout.strip() == str([run(seed, plan=draw(seed, FEATURES)).trace_hash for seed in range(8)])
 
 
+@pytest.mark.long
 def test_seeds_differ() -> None:
     assert len({run(seed).trace_hash for seed in SEEDS}) == len(SEEDS)
 

@@ -35,10 +35,12 @@ def test_every_node_converges_and_pulls_fail_only_under_loss() -> None:
     assert any(each.pulls_failed for each in lossy.arrivals)
 
 
+@pytest.mark.long
 def test_run_is_deterministic() -> None:
     assert without_cpu_time(measure(2, 10, 0.2, 1.0)) == without_cpu_time(measure(2, 10, 0.2, 1.0))
 
 
+@pytest.mark.long
 def test_the_command_writes_figures_and_plots(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([*COMMAND, str(tmp_path)]) == 0
     found = msgspec.json.decode((tmp_path / FILE).read_bytes(), type=Study)
