@@ -72,3 +72,9 @@ class Catalogue(Protocol):
 
     def add_column(self, table: str, column: Column) -> None:
         """Add it as nullable, unless the table has it."""
+
+    def allow_null(self, table: str, column: str) -> None:
+        """Remove NOT NULL from a column of a table that `create_tables` has made."""
+
+    def fitted(self, table: TableDefinition) -> TableDefinition:
+        """The definition that the table's rows keep to, if the database does not enforce it.  It may read them all."""

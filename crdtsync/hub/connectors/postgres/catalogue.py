@@ -133,9 +133,18 @@ class PostgresCatalogue:
     def add_column(self, table: str, column: Column) -> None:
         found = self.table(table)
         if found is not None and found.column(column.name) is None:
-            with unavailable_on_error():
-                # A statement that waits for the table's lock makes all of the table's users wait behind it.
-                self._db.query(f"SET LOCAL lock_timeout = '2s'; {self._dialect.add_column(found, column)}")
+            self._alter(self._dialect.add_column(found, column))
+
+    def allow_null(self, table: str, column: str) -> None:
+        self._alter(f"ALTER TABLE {table_name(table)} ALTER COLUMN {quote(column)} DROP NOT NULL")
+
+    def fitted(self, table: TableDefinition) -> TableDefinition:
+        return table
+
+    def _alter(self, statement: str) -> None:
+        """While it waits for the table's lock, all of the table's users wait behind it."""
+        with unavailable_on_error():
+            self._db.query(f"SET LOCAL lock_timeout = '2s'; {statement}")
 
     def _has_schema(self, name: str) -> bool:
         """CREATE SCHEMA IF NOT EXISTS needs the right to create one, even if it exists."""

@@ -60,6 +60,7 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
         try:
             table = db.table(flow.resource)
         except MissingTable as error:
+            yield from _creation(db, flow, user) if flow.table_like else ()
             yield Problem(f"{error} Choose the types, then run: {_create_table(flow)}", flow, "resource")
             continue
         except NotATable as error:
@@ -134,6 +135,18 @@ def _privileges(db: Database, flow: Flow, table: Relation, user: str) -> Iterato
     if lacking := ", ".join(name for name, need in needed.items() if need and not db.one(query, table.oid, name)):
         grant = f"GRANT {lacking} ON {table.sql} TO {user};"
         yield Problem(f"The role lacks privileges on {table.name}. Run: {grant}", flow, "resource")
+
+
+def _creation(db: Database, flow: Flow, user: str) -> Iterator[Problem]:
+    """Whether the role may create the flow's table."""
+    schema = flow.resource.partition(".")[0] if "." in flow.resource else db.one("SELECT current_schema()")
+    allowed = db.one("SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace WHERE nspname = %s", schema)
+    if allowed is False:
+        fix = f"GRANT CREATE ON SCHEMA {quote(schema)} TO {user};"
+        yield Problem(f"The role cannot create tables in {schema}. Run: {fix}", flow, "table_like")
+    elif allowed is None and not (schema and db.one("SELECT has_database_privilege(current_database(), 'CREATE')")):
+        fix = f"CREATE SCHEMA {quote(schema) if schema else user} AUTHORIZATION {user};"
+        yield Problem(f"The role has no schema for the tables. Run: {fix}", flow, "table_like")
 
 
 def _own_columns(flow: Flow) -> dict[str, str]:

@@ -11,6 +11,8 @@ from itertools import groupby
 from crdtsync.hub.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import ddl
+from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sqlite import fitting
 from crdtsync.hub.connectors.sqlite.database import Database, Row, Transaction
 from crdtsync.hub.connectors.sqlite.layout import layout_of
 
@@ -94,6 +96,21 @@ class SQLiteCatalogue:
             found = _table(db, table)
             if found is not None and _spelled(found.columns, column.name) is None:
                 db.execute(self._dialect.add_column(found, column))
+
+    def allow_null(self, table: str, column: str) -> None:
+        """SQLite has no statement for it.  Its manual allows this edit, which leaves the rows as they are."""
+        line = re.compile(rf"^(    {re.escape(quote(column))}[\w (),]*?) NOT NULL", re.MULTILINE)
+        with self._database.writing() as db:
+            if (entry := _entry(db, table)) is not None and line.search(entry[3]):
+                version = db.one("PRAGMA schema_version")
+                db.execute("PRAGMA writable_schema = ON")
+                update = "UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?"
+                db.execute(update, (line.sub(r"\1", entry[3], count=1), entry[0]))
+                db.execute(f"PRAGMA schema_version = {version + 1}")
+
+    def fitted(self, table: TableDefinition) -> TableDefinition:
+        with self._database.reading() as db:
+            return fitting.fitted(db, table)
 
     def _create_file(self) -> None:
         path = self._database.path

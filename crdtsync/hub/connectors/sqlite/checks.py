@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
@@ -18,6 +20,15 @@ def problems(db: Transaction, flows: Sequence[Flow]) -> Iterator[Problem]:
     if db.one("PRAGMA journal_mode") != "wal":
         message = "The hub's reads briefly block other writers. Run: PRAGMA journal_mode = WAL;"
         yield Problem(message, key="path", warning=True)
+
+
+def of_new_file(path: Path, flows: Sequence[Flow]) -> Iterator[Problem]:
+    """The hub creates it for the flows that have `table_like`."""
+    if not os.access(path.parent, os.W_OK | os.X_OK):
+        yield Problem(f"The hub cannot create {path}. Create its folder, or let this user write there.", key="path")
+    for flow in flows:
+        if not any(other.table_like and other.resource == flow.resource for other in flows):
+            yield Problem(f"{path} does not exist. Create it, or give the flow `table_like`.", flow, "resource")
 
 
 def _flow_problems(db: Transaction, flow: Flow) -> Iterator[Problem]:

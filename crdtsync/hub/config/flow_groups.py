@@ -1,0 +1,51 @@
+"""Expands a `[[flows]]` table whose `entity` is a list, or "*", into one table for each entity."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crdtsync.hub.spec import HubConfig
+
+EVERY_ENTITY = "*"  # that has no other flow in the system
+ENTITY_DEFAULTS = ("resource", "key")  # keys of an entity that stand in for those that its flows leave out
+
+
+def expand_flows(config: HubConfig, tables: list[Any]) -> list[Any]:
+    """Needs the entities of `config`, and renumbers the flows in its `lines`.  Mistakes are left to the reader."""
+    expanded = [(index, each) for index, table in enumerate(tables) for each in _members(config, table, tables)]
+    lines_of: dict[str | int, dict[tuple[str | int, ...], int]] = {}
+    for keys in [keys for keys in config.lines if keys[0] == "flows" and len(keys) > 1]:
+        lines_of.setdefault(keys[1], {})[keys[2:]] = config.lines.pop(keys)
+    flows = []
+    for index, (written_index, table) in enumerate(expanded):
+        config.lines |= {("flows", index, *keys): line for keys, line in lines_of.get(written_index, {}).items()}
+        flows.append(_with_defaults(config, table, index))
+    return flows
+
+
+def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:
+    if not isinstance(table, dict):
+        return [table]
+    names = _named_entities(table)
+    if table.get("entity") == EVERY_ENTITY:
+        neighbours = [each for each in tables if isinstance(each, dict) and each.get("system") == table.get("system")]
+        taken = [name for each in neighbours for name in _named_entities(each)]
+        names = [name for name in config.entities if name not in taken]
+    return [{**table, "entity": name} for name in names]
+
+
+def _named_entities(table: dict[str, Any]) -> list[Any]:
+    entity = table.get("entity")
+    return entity if isinstance(entity, list) and entity else [entity]
+
+
+def _with_defaults(config: HubConfig, table: Any, index: int) -> Any:
+    name = table.get("entity") if isinstance(table, dict) else None
+    if not isinstance(name, str) or name not in config.entities:
+        return table
+    for key in ENTITY_DEFAULTS:
+        if key not in table and (value := getattr(config.entities[name], key)):
+            table[key] = value
+            if line := config.lines.get(("entities", name, key)):
+                config.lines["flows", index, key] = line
+    return table
