@@ -6,7 +6,9 @@ from datetime import UTC, date, datetime
 
 import pytest
 
+import crdtsync.hub
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable, state
+from crdtsync.hub.inbound import gaps
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.metrics import Recorder
 from crdtsync.hub.logs.stats import Histogram, Stats
@@ -33,6 +35,8 @@ class Database(fakes.Log):
                 yield self.memory.pages.pop(0)
             while page.events and getattr(self.memory, "stalled", False):
                 time.sleep(0.005)
+            if hasattr(self.memory, "lag"):
+                page.backlog = Backlog(self.memory.lag, seconds=self.memory.lag)
             yield page
 
     def data_epoch(self, flow):
@@ -65,6 +69,7 @@ def impatient(monkeypatch):
     monkeypatch.setattr(passes, "COMMIT_SLACK", 0.05)
     monkeypatch.setattr(verifier, "EPOCH_SECONDS", 0.05)
     monkeypatch.setattr(verifier, "QUIET_SECONDS", 0.3)
+    monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 0)
 
 
 @pytest.fixture
@@ -531,6 +536,7 @@ def test_an_edit_in_a_gap_is_found_although_the_hub_writes_to_the_row_during_the
         return found
 
     monkeypatch.setattr(Database, "read_range", read_then_write)
+    monkeypatch.setattr(gaps.Gaps, "holds_writes", lambda *_: False)  # as for a write that was under way
     report_gap(erp, "lost")
     until(lambda: erp.get("01") == branch.get("01") == {"id": "01", "name": "Desk", "price": 60})
     await_healthy(running)
@@ -735,6 +741,37 @@ def test_an_edit_in_a_gap_is_not_overwritten_by_the_write_whose_echo_was_lost(st
     settle(running, systems)
     erp.hides_rows = False
     until(lambda: branch.get("01", "name") == erp.get("01", "name") == "Edited in the gap")
+
+
+@pytest.mark.parametrize("interruption", ["failure", "restart"])
+def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, systems, interruption, monkeypatch, request):
+    monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 3600)
+    running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
+    erp.lag = 1000
+    until(lambda: any(row["source_backlog"] for row in found(running)["flows"]))
+
+    def apply_then_fail(write):
+        erp.records["", "01"]["name"], erp.answer = "Edited after the hub's write", lambda write: None
+        raise Unavailable("The connection was lost.")
+
+    erp.answer = apply_then_fail
+    branch.put("01", name="From the branch")
+    until(lambda: erp.get("01", "name") != "Lamp")
+    if interruption == "restart":
+        running.stop()
+        running = crdtsync.hub.run(running.node, running.config)
+        request.addfinalizer(running.stop)
+    until(lambda: any(row["state"] == "waiting" for row in found(running)["flows"] if row["system"] == "erp"))
+    erp.hides_rows = True
+    report_gap(erp, "lost")
+    until(lambda: not erp.pages)
+    erp.lag = 0
+    until(lambda: verification(running, "erp")["state"] == "failed")
+    erp.hides_rows = False
+    until(lambda: branch.get("01", "name") == "Edited after the hub's write")
+    branch.put("02", name="Desk")
+    until(lambda: erp.get("02", "name") == "Desk")
+    assert erp.get("01", "name") == "Edited after the hub's write"
 
 
 def test_a_brake_holds_the_deletions_of_every_flow_of_its_table(hub, systems):

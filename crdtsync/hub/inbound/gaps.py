@@ -17,6 +17,7 @@ from crdtsync.hub.spec import Flow
 log = logging.getLogger("crdtsync.hub")
 
 BRAKE_SECONDS = 60  # over which `explicit_deletes_max` counts
+FAILING_SECONDS_MAX = 60  # after a gap, for which writes wait for a verification that fails
 
 
 class Gaps:
@@ -37,6 +38,18 @@ class Gaps:
                 self._open(flow, gap.kind, reason)
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def holds_writes(self, route: Route) -> bool:
+        """Whether a flow has a gap in its log, which may hide edits, and a verification is about to look for them."""
+        gap = verifications.open_gap(self._store, route.flow.name)
+        if gap is None or gap.kinds == ["held"]:
+            return False
+        report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
+        if report is None:
+            return True
+        if report.error and time.time() > gap.since + FAILING_SECONDS_MAX:
+            return False
+        return report.question is None or report.question.gap != gap.id
 
     def _flows_of(self, resource: str) -> list[Flow]:
         return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]

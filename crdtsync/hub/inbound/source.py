@@ -38,6 +38,7 @@ class Source:
         self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval)
         inbox = InboxReader(pipeline, system, self._intake, self._backfills, self._poller)
         self._preparing, self._ready = threading.Lock(), False
+        self._started = time.time()
         jobs = {"stream": self._pages.stream, "poll": self._poller.run, "scan": self._backfill, "inbox": inbox.drain}
         self.workers = {
             kind: Worker(pipeline, f"{kind}/{system}", partial(self._when_ready, job), system, self._flows)
@@ -51,6 +52,28 @@ class Source:
         """Whether the hub has seen what the system had when the flow began."""
         complete = self._backfills.is_complete(self._reader_of(flow))
         return self._ready and complete and "stream" not in self._pages.unstarted
+
+    def may_write(self, flow: Flow) -> bool:
+        """Whether a two-way flow may write now.  Ask before each batch.
+
+        A write can overwrite an edit that the hub has not read yet.  That is harmless as long as the log brings the
+        edit afterwards.  If the log has a gap, the row is the only trace of the edit, so verification comes first.
+        """
+        if not self.has_baseline(flow):
+            return False
+        reader = self._reader_of(flow)
+        if not reader.exact or reader.flow.name not in self.verified:
+            return True
+        return not (self._may_have_unseen_gap(reader) or self.gaps.holds_writes(reader))
+
+    def _may_have_unseen_gap(self, reader: Route) -> bool:
+        """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
+        if "stream" not in self.workers:
+            return False
+        if self.workers["stream"].failures:
+            return True
+        interrupted = self._pipeline.unanswered_at.get(reader.link_prefix, 0)
+        return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
 
     def take_fetched(self, flow: Flow, events: list[Event]) -> None:
         for event in events:

@@ -33,7 +33,7 @@ class PageReader:
         self.unstarted = set(methods)  # those that have not yielded a page yet
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
-        self._reports_backlog = False
+        self.reports_backlog = False
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
         # the page is stored, since every attempt would take and return messages until the system drops them.
         self._unstored: Page | None = None
@@ -118,13 +118,13 @@ class PageReader:
     def _note_progress(self, worker: Worker, page: Page, asked: float, answered: float) -> None:
         """Call it once a page of the stream is stored.  The times are those before and after it was yielded."""
         if (backlog := page.backlog) is not None:
-            self._reports_backlog = True
+            self.reports_backlog = True
             worker.details["backlog"] = dataclasses.asdict(backlog)
             if backlog.seconds is not None:
                 self.read_until = max(self.read_until, answered - backlog.seconds)
             elif not backlog.size:
                 self.read_until = asked
-        elif not (page.events or self._reports_backlog):
+        elif not (page.events or self.reports_backlog):
             self.read_until = asked
 
 

@@ -63,8 +63,8 @@ class Delivery:
     # -- the pace
 
     def _run(self, worker: Worker) -> None:
-        if self._route.two_way and not self._source.has_baseline(self._flow):
-            worker.state = "waiting"  # for the backfill, which shows what the system has
+        if self._is_held():
+            worker.state = "waiting"
             worker.sleep(WAKE / 4)
             return
         try:
@@ -133,8 +133,11 @@ class Delivery:
         return 0
 
     def _go_on(self) -> None:
-        if self.worker.stopping or self.worker.paused:
+        if self.worker.stopping or self.worker.paused or self._is_held():
             raise Interrupted
+
+    def _is_held(self) -> bool:
+        return self._route.two_way and not self._source.may_write(self._flow)
 
     def _serve(self, requests: queues.Reader) -> None:
         """Deliver a batch of the records that an operator has asked for."""

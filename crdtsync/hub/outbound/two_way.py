@@ -139,6 +139,7 @@ class TwoWay:
 
     def unanswered(self, items: list[Item]) -> None:
         """The system may or may not have applied these."""
+        self._pipeline.unanswered_at[self._route.link_prefix] = time.time()
         with self._pipeline.work() as work:
             for record in work.records(self._flow.entity, [item.renamed_to or item.write.key for item in items]):
                 self._note_failed_attempt(record, work.link(record, self._route.link_prefix))

@@ -124,6 +124,8 @@ class Verifier:
             return False
         if delivery is None or schedule.side.writer is None:
             return True
+        if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
+            return True  # the deliveries wait for this pass
         has_first_copy = flow.inbound or delivery.delivered_until > 0
         return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
 

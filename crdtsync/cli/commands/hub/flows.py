@@ -77,7 +77,7 @@ def _health_row(row: Row) -> Row:
 
 
 def _flow_row(row: Row) -> Row:
-    state = {"open": "breaker open", "waiting": "waits for backfill"}.get(row["state"], row["state"])
+    state = {"open": "breaker open", "waiting": "waits to read first"}.get(row["state"], row["state"])
     if state == "running" and row["degraded"]:
         state = "degraded"
     progress, backfill = row["backfill"], None
