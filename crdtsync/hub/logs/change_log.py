@@ -3,7 +3,8 @@
 A page of changes is one compressed row, written in the same batch as the records.  Each run of a hub on a node appends
 to a *segment* of its own for each entity, so a failover or a restored node overwrites nothing.  A segment numbers its
 changes from 0, and a page's key ends with the number of its first change.  A reader therefore knows the key of the next
-page, and notices if retention has removed it.
+page, and notices if retention has removed it.  A new segment sorts after all that its node has seen, whatever the clocks
+say, so reading one segment after the other gives the changes of each record in order.
 """
 
 from __future__ import annotations
@@ -67,6 +68,8 @@ class Change(ChangedRecord, gc=False, omit_defaults=True):
     movement: Movement | None = None  # such a change has no other field
     other_key: str = ""  # of a rename the old key, and of a `vacate` the new one
     other_version: int = 0  # of a rename, the record's last under the old key
+    values: dict[str, Any] | None = None  # of a rename, all that the record has
+    was_withdrawn: bool = False  # the record, just before this change
 
 
 class Entry(NamedTuple):
@@ -142,6 +145,10 @@ def _segment_tag(entity: str, segment: str) -> str:
     return state.short_digest(f"{entity}/{segment}")[:6]
 
 
+def change_id(entity: str, segment: str, number: int) -> str:
+    return f"{_segment_tag(entity, segment)}-{number}"
+
+
 def _entries(key: str, page: LogPage, changes: list[Change]) -> Iterator[Entry]:
     """`key` is that of the page's row."""
     entity, segment, first = key.removeprefix(state.CHANGES).split("/")
@@ -151,7 +158,7 @@ def _entries(key: str, page: LogPage, changes: list[Change]) -> Iterator[Entry]:
 
 
 def _erased(change: Change) -> Change:
-    return replace(change, old=None, new=None, movement=None)
+    return replace(change, old=None, new=None, movement=None, values=None)
 
 
 def _compress(changes: Sequence[bytes]) -> bytes:
@@ -194,6 +201,11 @@ class ChangeLog:
         """The page that starts with a segment's change of this number, unless it was removed."""
         packed = self._bucket.lwwregister(_page_key(entity, segment, number)).value
         return None if packed is None else _decode_page(packed)
+
+    def first_since(self, entity: str, segment: str, committed: float = 0) -> int | None:
+        """The number of the first change that a segment still has from this commit time on."""
+        places = (place for place in self._places(entity, segment) if place.page.committed >= committed)
+        return next((int(place.key.rpartition("/")[2], 16) for place in places), None)
 
     def changes(self, entity: str) -> Iterator[Change]:
         """All that the log has of an entity, in the order of their commits."""
@@ -268,8 +280,7 @@ class ChangeLog:
         segment = self._own_segments.get(entity, "")
         stored = self._bucket.lwwregister(ends_prefix(entity) + segment).value if segment else None
         if stored is None:  # the first changes of this run, or retention has removed the whole segment
-            segment = f"{state.unique_id()}-{state.short_digest(self._store.node.name)[:8]}"
-            self._own_segments[entity] = segment
+            segment = self._own_segments[entity] = self._new_segment(entity)
         packed = [change.packed if isinstance(change, PackedChange) else codec.pack(change) for change in changes]
         if not self.keeps_values:
             packed = list(map(_without_values, packed))
@@ -281,6 +292,18 @@ class ChangeLog:
         if any(type(change) is Change and change.kind == "rename" for change in changes):
             rows[RENAMED + entity] = codec.pack(state.unique_id())
         return rows
+
+    def _new_segment(self, entity: str) -> str:
+        id = state.unique_id()
+        if (last := max(self.ends(entity), default="").partition("-")[0]) >= id:  # another clock was ahead
+            id = f"{int(last, 16) + 1:0{len(last)}x}"
+        return f"{id}-{state.short_digest(self._store.node.name)[:8]}"
+
+    def leave_overtaken_segments(self) -> None:
+        """Append no more to a segment after which another node has begun one.  It needs no lock."""
+        for entity, segment in list(self._own_segments.items()):
+            if max(self.ends(entity), default="") > segment:
+                self._own_segments[entity] = ""
 
     def erase(self, entity: str, key: str) -> set[str]:
         """Remove the values from all changes under a key, and its record's under former keys.  Returns the keys."""

@@ -152,6 +152,8 @@ class Hub:
         roles = {*self._held, *starting}
         format = self._agree_on_format(merging=MERGE in roles)
         self.pipeline.change_log.keeps_values = format >= 2
+        if not alone:
+            self.pipeline.change_log.leave_overtaken_segments()
         self.pipeline.take_standing(Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE})))
         for role in starting:
             self._held[role] = self._workers(role)
