@@ -56,6 +56,7 @@ class Worker:
         self.pipeline, self.name, self.system, self.flows = pipeline, name, system, flows or []
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
         self.details: dict[str, Any] = {}  # what its job adds to its status
+        self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
         self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
@@ -126,6 +127,9 @@ class Worker:
                     self.state = "paused"
                     self.disconnect()
                     self.sleep(WAKE)
+                elif self.is_held():
+                    self.state = "waiting"
+                    self.sleep(WAKE / 4)
                 else:
                     self.state = self.state if self.failures else "running"
                     self._job(self)
