@@ -16,7 +16,7 @@ POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manua
 # Keys of `[[flows]]` that a connector may have had first.  If its `Options` has one of them, it stays the connector's.
 LATER_KEYS = (
     *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
-    *("deliver", "since", "when", "table_like"),
+    *("deliver", "since", "when", "table_like", "all_columns"),
 )
 
 Count = Annotated[int, Meta(ge=1)]
@@ -148,6 +148,7 @@ class Flow(Table):
     since: str = ""  # with `deliver = "changes"`: the time of the first change to send.  Empty: the flow's first start
     when: str = ""  # with `deliver = "changes"`: a condition on `old` and `new`
     table_like: str = ""  # a system.  The hub creates the flow's table like the entity's there, and adds new columns
+    all_columns: bool = False  # without a `map`: the columns of its table, whichever fields the entity lists
     foreign_keys: dict[str, str] = {}  # of the entity
 
     @property
@@ -179,6 +180,8 @@ class Entity(Table):
     foreign_keys: dict[str, str] = {}  # a field, or a column of the key -> the entity whose key it holds
     ids: Literal["shared", "local"] = "shared"  # `local`: each database generates a key of its own for a record
     match: str | list[str] = ""  # with local ids: the fields by which existing rows are paired
+    resource: str = ""  # for those of its flows that name none
+    key: str | list[str] = ""  # likewise
 
 
 class System(Table):
@@ -218,6 +221,11 @@ class HubConfig:
         """Whether the hub both reads and writes the records that this flow is about."""
         same = [f for f in self.flows if (f.entity, f.link) == (flow.entity, flow.link) and not f.movements]
         return any(f.inbound for f in same) and any(f.outbound for f in same)
+
+    def model_of(self, flow: Flow) -> Flow | None:
+        """The flow that reads the table which `table_like` stands for."""
+        readers = (each for each in self.flows_of(flow.table_like) if each.inbound and not each.movements)
+        return next((each for each in readers if each.entity == flow.entity and each.link != flow.link), None)
 
     def where(self, *keys: str | int) -> str:
         """`file:line` of a key, such as ("flows", 2, "map"), or of the nearest table around it."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
 from typing import Any
 
@@ -168,6 +169,11 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
         yield keys, f"Another flow already connects {flow.entity} with {flow.link} in this direction. Merge the two."
     if flow.where and not flow.inbound and config.two_way(flow):
         yield (*keys, "where"), "`where` cannot select what is written to a resource that the hub also reads."
+    if flow.all_columns and flow.map:
+        yield (*keys, "all_columns"), "A `map` chooses the columns. Remove it, or `all_columns`."
+    if flow.table_like and not (flow.outbound and config.model_of(flow)):
+        message = f"`table_like` is for a flow that writes, and names a system in which another reads {flow.entity}."
+        yield (*keys, "table_like"), message
     if not flow.key_paths:
         yield (*keys, "key"), "`key` must not be empty."
     written = {field: path for field, path in flow.map.items() if field not in flow.read_only}
@@ -211,10 +217,17 @@ def _directions(config: HubConfig, connector: Connector) -> Iterator[Problem]:
             yield Problem(
                 f"With these settings, {kind} cannot be written to. Its page says which it needs.", flow, "direction"
             )
+        if flow.table_like and not (connector.can("catalogue") and _has_catalogue(config, flow.table_like)):
+            yield Problem("`table_like` works between PostgreSQL, MySQL and SQLite.", flow, "table_like")
         if flow.inbound and not (pulls or connector.can("receive")):
             yield Problem(
                 f"With these settings, {kind} cannot be read. Its page says which it needs.", flow, "direction"
             )
+
+
+def _has_catalogue(config: HubConfig, system: str) -> bool:
+    with closing(new_connector(config, system)) as connector:
+        return connector.can("catalogue")
 
 
 def without_listener(config: HubConfig) -> Iterator[tuple[str, str]]:

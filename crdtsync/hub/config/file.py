@@ -18,6 +18,7 @@ import msgspec
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.choices import choices_at
+from crdtsync.hub.config.flow_groups import expand_flows
 from crdtsync.hub.config.toml_lines import key_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
@@ -93,7 +94,7 @@ class _Reader:
         flows = document.get("flows", [])
         if not isinstance(flows, list):
             raise self.fail(("flows",), "Write each flow under its own [[flows]], with double brackets.")
-        config.flows = [self.flow(index, table) for index, table in enumerate(flows)]
+        config.flows = [self.flow(index, table) for index, table in enumerate(expand_flows(config, flows))]
         _name_flows(config.flows)
 
     def expand(self, value: Any, keys: Keys) -> Any:

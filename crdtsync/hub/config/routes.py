@@ -92,5 +92,6 @@ def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
     ]
     shape += [flow.write_only, flow.creates]
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
+    fields = ["*"] if flow.all_columns else fields
     options = msgspec.to_builtins(flow.options, enc_hook=str)
     return state.digest(flow.entity, flow.system, shape, fields, options, flow.pii, flow.dry_run, two_way)[:8]

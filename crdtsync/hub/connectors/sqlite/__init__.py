@@ -61,6 +61,8 @@ class SQLite(Connector):
         return [problem for flow in self.flows for problem in sql.flow_problems(flow)]
 
     def check(self) -> list[Problem]:
+        if not self._database.path.exists() and any(flow.table_like for flow in self.flows):
+            return list(checks.of_new_file(self._database.path, self.flows))
         with self._database.writing() as db:  # which fails if the file cannot be written
             return list(checks.problems(db, self.flows))
 
