@@ -132,6 +132,7 @@ class Page:
     # False: the stream acknowledges nothing to the system after this page, so the hub need not wait for the disk.  The
     # next page that has True waits for both.
     acknowledges: bool = True
+    unfinished: bool = False  # its last transaction goes on.  Databases get none of that until a page ends without this
 
 
 @dataclass(slots=True)
