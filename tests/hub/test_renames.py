@@ -5,9 +5,11 @@ import time
 
 import pytest
 
-from crdtsync.hub import Event, state
+from crdtsync.hub import Event, Unavailable, state
+from crdtsync.hub.connectors import sqlite
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.outbound import moves
 from crdtsync.hub.pipeline import Standing
 from tests.hub.helpers import flow, ready, rows, settle, system, until
@@ -216,6 +218,32 @@ def test_an_edit_under_the_old_key_reaches_the_renamed_record(start, till, syste
     until(lambda: till.rows() == [(1, "Desk", None, None), (2, "Lamp", None, "red")])
     until(lambda: value(running, "2", "colour") == "red" and not rows(running, state.PLACES))
     assert (value(running, "1", "colour"), till.intact()) == (None, {"Lamp", "Desk"})
+
+
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, systems, monkeypatch, is_answered):
+    running, write, moved = start(till, "both", "verify_every = 0.5"), sqlite.SQLite.write, []
+    waiting.until(lambda: all(row["state"] == "running" for row in status(running.pipeline.state)["flows"]), 20)
+
+    def move_in_a_gap(self, flow, writes):
+        if moved or writes[0].previous is None:
+            return write(self, flow, writes)
+        with running.pipeline.lock:  # so that the stream cannot store the gap yet
+            for (name,) in till.run("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
+                till.run(f'DROP TRIGGER "{name}"')
+            till.run("UPDATE products SET id = 3 WHERE id = 1")
+            till.run("UPDATE products SET price = 5 WHERE id = 3")
+            moved.append(True)
+        if not is_answered:
+            raise Unavailable("The connection was lost.")
+        return write(self, flow, writes)
+
+    monkeypatch.setattr(sqlite.SQLite, "write", move_in_a_gap)
+    monkeypatch.setattr(moves, "ECHO_SECONDS", 2 if is_answered else 0.01)
+    rename(systems["erp"], ("1", "3"))
+    until(lambda: moved)
+    waiting.until(lambda: value(running, "3", "price") == 5, 40)
+    assert till.names() == {3: "Lamp", 2: "Desk"} and till.intact() == {"Lamp", "Desk"}
 
 
 def test_a_row_of_the_targets_own_is_not_overwritten(start, copy, systems):

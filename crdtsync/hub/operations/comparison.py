@@ -18,6 +18,8 @@ from crdtsync.hub.operations.listing import Known, Listed, Listing
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.operations.sides import Difference, Side
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.spelling import plain_form
 from crdtsync.hub.state import State
 
@@ -87,6 +89,7 @@ class Comparison:
         self.started = time.time()
         self.read = 0  # records that the system has
         self.keyless = 0  # of them, those without a readable key
+        self.unjudged = 0  # rows and records that were passed over, since their keys were being changed
 
     def listed(self) -> Iterator[tuple[Listed, list[Mismatch]]]:
         """Each page of the system's records, with those that do not match."""
@@ -105,7 +108,9 @@ class Comparison:
         mismatches = self.compare(page.records)
         if not self._side.flow.inbound:
             self._strangers.update(plain_form(each.key) for each in mismatches if not each.merged.version)
-        has_agreed = not (mismatches or page.keyless)
+        self.unjudged += page.strays
+        # A range that is skipped later would lack the key of a stray, whose record would then seem to have vanished.
+        has_agreed = not (mismatches or page.keyless or page.strays)
         self._all_skipped, self._all_agreed = False, self._all_agreed and has_agreed
         if page.range is not None:
             page.range.agreed = has_agreed
@@ -160,7 +165,15 @@ class Comparison:
             if side.expects(merged, link)
         ]
         self._all_agreed &= not missing
-        return [each for each in missing if each.link.synced < self.started]
+        in_place = set(self._in_place([each.key for each in missing]))
+        return [each for each in missing if each.link.synced < self.started and each.key in in_place]
+
+    def _in_place(self, keys: list[str]) -> list[str]:
+        """A row that the hub is moving can be under either key, and is not recognised under the new one yet."""
+        places = Places(Work(self._store), self._side.route)
+        in_place = [key for key in keys if not ((old := places.get(key).location) and places.get(old).move)]
+        self.unjudged += len(keys) - len(in_place)
+        return in_place
 
     def may_be_keyless(self) -> bool:
         """Whether the absent records may be those that were listed without a readable key."""
@@ -182,7 +195,7 @@ class Comparison:
                 gone.pop(key, None)
             self._on_step(True)
         for keys in chunks(gone, KEYS_AT_ONCE):
-            yield [self._deletion(key, gone[key].version) for key in keys]
+            yield [self._deletion(key, gone[key].version) for key in self._in_place(keys)]
 
     def _deletion(self, key: str, version: Version) -> Event:
         """At the last known version, so that anything that the system reports afterwards overrides it."""

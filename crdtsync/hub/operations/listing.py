@@ -59,6 +59,7 @@ class Listed:
     keyless: list[str] = field(default_factory=list)  # for each record without a readable key, the reason
     range: KnownRange | None = None
     is_skipped: bool = False  # its range cannot differ, so its records were not read
+    strays: int = 0  # rows that were left out since they belong to no record now, as in the middle of a rename
 
     @property
     def keys(self) -> list[str]:
@@ -137,7 +138,8 @@ class Listing:
                     page.keyless.append(str(error))
             if event.time is None:
                 event.time = asked
-        page.records = self._side.located(self._store, page.records)
+        located = self._side.located(self._store, page.records)
+        page.records, page.strays = located, len(page.records) - len(located)
         return page
 
 

@@ -14,6 +14,8 @@ from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 
@@ -57,6 +59,16 @@ class Repairs:
             for some in chunks(keys, min(writer.flow.batch_size, 1000)):
                 deliver_again(self._pipeline.state, writer.flow.name, some)
                 self.has_queued = True
+
+    def finish_moves(self, answered_before: float) -> None:
+        """Note that rows have the keys which the hub has given them, although no echo has said so."""
+        route = self._side.route
+        for some in chunks(Places(Work(self._pipeline.state), route).all_keys(), RECORDS_AT_ONCE // 2):
+            with self._pipeline.work() as work:
+                work.atomic, places = True, Places(work, route)
+                for key in some:
+                    if (move := places.get(key).move) is not None and 0 < move.answered < answered_before:
+                        places.finish_move(key, move.to)
 
     def _rewind(self, mismatches: list[Mismatch]) -> None:
         side, route = self._side, self._side.route

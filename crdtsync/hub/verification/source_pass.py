@@ -10,6 +10,8 @@ from crdtsync.hub.links.edit import Version
 from crdtsync.hub.logs.verifications import Question
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
 from crdtsync.hub.verification.questions import Questions
 
@@ -36,9 +38,20 @@ class SourcePass(Pass):
         self._outside_rows = Counter[str]()
 
     def run(self) -> Question | None:
+        if self._job.gap is not None:
+            self._finish_moves()
         self._judge_listed()
         self._judge_absent()
+        if self._job.gap is not None and self._comparison.unjudged:
+            self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
+            self.repairs.has_queued = True  # so that another pass follows
         return self._questions.ask()
+
+    def _finish_moves(self) -> None:
+        """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
+        if Places(Work(self._job.pipeline.state), self._side.route).any:
+            self._timing.catch_up(now := time.time())
+            self.repairs.finish_moves(answered_before=now)
 
     def _may_repair(self, mismatch: Mismatch) -> bool:
         return (self._flow.repair or self._questions.answer != "") and not self._obstacle(mismatch)
