@@ -15,12 +15,15 @@ from urllib.parse import quote, unquote
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Write
+from crdtsync.hub.connectors import change_messages
 from crdtsync.hub.spec import Flow
 
 STRUCTURED = "application/cloudevents+json"
 BATCH = "application/cloudevents-batch+json"
 REQUIRED = ("id", "source", "specversion", "type")
 PREFIXES = ("ce-", "ce_", "cloudevents_", "cloudevents:")  # of attributes in HTTP, Kafka and AMQP headers
+CHANGE = "crdtsyncchange"  # the attribute which says that the data is one change, and not a record
+CHANGE_ACTIONS = {"create": "created", "snapshot": "snapshot"}
 
 _MARKERS = [(prefix + "specversion", prefix) for prefix in PREFIXES]
 _PRINTABLE = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%')
@@ -34,15 +37,17 @@ def escape(text: str) -> str:
 def build(flow: Flow, write: Write, data: dict[str, Any]) -> dict[str, Any]:
     """The event that announces a write."""
     action = "erased" if write.erase else "deleted" if write.deleted else "updated"
+    change = "" if write.transition is None else change_messages.operation(write, write.transition)
     event = {
         "specversion": "1.0",
         "id": write.id,
         "source": f"/crdtsync/{quote(flow.name)}",
-        "type": f"crdtsync.{flow.entity}.{action}",
+        "type": f"crdtsync.{flow.entity}.{CHANGE_ACTIONS.get(change, action)}",
         "subject": write.key,
         "time": datetime.fromtimestamp(write.time or time.time(), UTC).isoformat().replace("+00:00", "Z"),
         "correlationid": write.correlation,
         "crdtsyncversion": str(write.version),  # integer attributes have only 32 bits
+        CHANGE: change,
         "traceparent": write.traceparent,
         "tracestate": write.tracestate,
         "datacontenttype": "application/json",

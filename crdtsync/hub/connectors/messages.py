@@ -10,9 +10,13 @@
 | `crdtsync-correlation-id` | follows a change through all systems                       |
 | `crdtsync-deleted`        | `true`, or `erase` if the record's history must go too     |
 | `crdtsync-key`            | of a deletion: the key as a JSON object                    |
+| `crdtsync-change`         | the body is one change, and this its `op`                  |
 | `traceparent`             | with `tracestate`: W3C trace context, not percent-encoded  |
 
-`cloudevents`: the body is a structured CloudEvent.  `decode` recognises the format by itself.
+`cloudevents`: the body is a structured CloudEvent.  `decode` recognises both formats by itself.
+
+For a write with a `transition`, the change takes the place of the record; see `change_messages.py`.  Only such a write
+has the format `debezium`.
 """
 
 from __future__ import annotations
@@ -26,11 +30,11 @@ from urllib.parse import unquote
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Problem, Write
-from crdtsync.hub.connectors import cloudevents
+from crdtsync.hub.connectors import change_messages, cloudevents
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tracing import context
 
-Format = Literal["json", "cloudevents"]
+Format = Literal["json", "cloudevents", "debezium"]
 
 ID = "crdtsync-id"
 VERSION = "crdtsync-version"
@@ -38,6 +42,7 @@ TIME = "crdtsync-time"
 CORRELATION = "crdtsync-correlation-id"
 DELETED = "crdtsync-deleted"
 KEY = "crdtsync-key"
+CHANGE = "crdtsync-change"
 
 TICK = 1e-6  # added to a time in seconds, it makes the next version
 BACKLOG_SECONDS = 5  # between the requests in which a busy stream asks a broker for its backlog
@@ -48,15 +53,12 @@ def record_of(write: Write) -> dict[str, Any]:
     """The key and the fields of a write as one object."""
     if write.data.keys().isdisjoint(write.key_data):
         return write.key_data | write.data
-    return _merged(write.key_data, write.data)
+    return change_messages.with_key(write.key_data, write.data)
 
 
-def _merged(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
-    merged = {**first, **second}
-    for name, value in first.items():
-        if isinstance(value, dict) and isinstance(second.get(name), dict):
-            merged[name] = _merged(value, second[name])
-    return merged
+def content_of(write: Write) -> dict[str, Any]:
+    """What a message says: the change, or else the record."""
+    return record_of(write) if write.transition is None else change_messages.body(write, write.transition)
 
 
 def encode(flow: Flow, write: Write, format: Format = "json") -> tuple[bytes, dict[str, str]]:
@@ -64,12 +66,17 @@ def encode(flow: Flow, write: Write, format: Format = "json") -> tuple[bytes, di
     headers = {ID: write.id, CORRELATION: write.correlation}
     if format == "cloudevents":
         headers["content-type"] = cloudevents.STRUCTURED
-        body: Any = cloudevents.build(flow, write, record_of(write))
+        body: Any = cloudevents.build(flow, write, content_of(write))
+    elif format == "debezium" and write.transition is not None:
+        headers["content-type"] = "application/json"
+        body = change_messages.debezium_envelope(flow, write, write.transition)
     else:
         headers |= {"content-type": "application/json", VERSION: str(write.version), TIME: str(write.time or "")}
         if write.deleted:
             headers |= {DELETED: "erase" if write.erase else "true", KEY: jsontext.dumps(write.key_data).decode()}
-        body = None if write.deleted else record_of(write)
+        if write.transition is not None:
+            headers[CHANGE] = change_messages.operation(write, write.transition)
+        body = None if write.deleted and write.transition is None else content_of(write)
     escaped = {name: cloudevents.escape(value) for name, value in headers.items() if value}
     return jsontext.dumps(body), escaped | context.headers_of(write) if write.traceparent else escaped
 
@@ -155,6 +162,8 @@ def _key_of(headers: Mapping[str, str], default: dict[str, Any] | None) -> Any:
 def _read_headers(event: Event, record: Any, headers: Mapping[str, str]) -> None:
     deleted = headers.get(DELETED)
     event.deleted, event.erase = record is None or deleted in ("true", "erase"), deleted == "erase"
+    if CHANGE in headers:
+        change_messages.unwrap(event)
     if TIME in headers:
         event.time, event.version = seconds(unquote(headers[TIME])), None
     if VERSION in headers:
@@ -165,6 +174,8 @@ def _read_cloudevent(event: Event, cloudevent: Mapping[str, Any], suffix: str) -
     cloudevents.check(cloudevent)
     event.data = cloudevents.data_of(cloudevent)
     set_type(event, cloudevent["type"])
+    if cloudevent.get(cloudevents.CHANGE):
+        change_messages.unwrap(event)
     event.id = f"{cloudevent['source']} {cloudevent['id']}{suffix}"  # ids are unique only within a source
     event.correlation = str(cloudevent.get("correlationid") or "")
     context.extract(event, cloudevent)

@@ -70,7 +70,7 @@ class SQS(Connector):
         format: Annotated[
             messages.Format,
             about(
-                'Outbound: `"json"` or `"cloudevents"`. Both are described in [Messages](../messages.md). '
+                'Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md). '
                 "Headers are message attributes."
             ),
         ] = "json"

@@ -7,7 +7,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from crdtsync.hub.logs import metrics, verifications
+from crdtsync.hub.logs import cursors, metrics, verifications
+from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.stats import Histogram
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import instant
@@ -61,6 +62,15 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
         "foreign": report.foreign,
         "repaired": report.repaired,
     }
+
+
+def has_fallen_behind(store: State, flow: FlowInfo) -> bool:
+    """Whether the change log has lost the next change of a flow, which may be paused or failing and not know yet."""
+    log, cursor = ChangeLog(store), cursors.load(store, flow.name, flow.fingerprint)
+    return cursor is not None and any(
+        cursor.unread(segment, end) and log.page(flow.entity, segment, cursor.position(segment).page) is None
+        for segment, end in log.ends(flow.entity).items()
+    )
 
 
 class Latency(NamedTuple):

@@ -18,7 +18,9 @@ COPY = "-copy"
 
 
 def requeue(store: State, row: Row) -> str:
-    """Move a stored dead letter to its queue, and return the queue.  A delivery sends the record as it is now.
+    """Move a stored dead letter to its queue, and return the queue.
+
+    A delivery sends the record as it is now, unless the letter is about a single change.
 
     The letter has to be gone before the hub can fail on it again, or the removal could hit the new letter.  A copy
     covers the time in between, so an interruption leaves a duplicate and loses nothing.
@@ -27,8 +29,10 @@ def requeue(store: State, row: Row) -> str:
     with store.bucket.batch():
         store.rows.put(state.DEAD_LETTERS + copy, row | {"id": copy})
         store.rows.delete(state.DEAD_LETTERS + row["id"])
+    entry: Row
     if row["kind"] == "delivery":
-        queue, entry = queues.outbox(row["flow"]), {"keys": [row["key"]]}
+        queue = queues.outbox(row["flow"])
+        entry = {"keys": [], "change": row["change"]} if "change" in row else {"keys": [row["key"]]}
     else:
         queue = queues.inbox(row["system"])
         entry = {"events": row["payload"], "received": row["time"], "flow": row["flow"], "replay": row["attempts"]}
@@ -39,9 +43,14 @@ def requeue(store: State, row: Row) -> str:
 
 
 def _obstacle(store: State, hub: Description, row: Row) -> str:
+    if row.get("lost"):
+        return f"The changes are gone. Drop it, and send the present records with: crdtsync hub backfill {row['flow']}"
     if row["kind"] == "delivery":
-        known = any(flow.name == row["flow"] and flow.outbound for flow in hub.flows)
-        return "" if known else f"The hub no longer has the outbound flow {row['flow']}."
+        flow = next((flow for flow in hub.flows if flow.name == row["flow"] and flow.outbound), None)
+        if flow is None:
+            return f"The hub no longer has the outbound flow {row['flow']}."
+        is_other_kind = ("change" in row) != (flow.deliver == "changes")
+        return f"The flow {flow.name} has another `deliver` now. Drop the letter." if is_other_kind else ""
     if not any(flow.system == row["system"] and flow.inbound for flow in hub.flows):
         return f"The hub no longer reads {row['system']}."
     is_kept = queues.is_kept(store, row["payload"])

@@ -76,7 +76,10 @@ def status(store: State) -> Row:
     person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.
     """
     hub, beats, now = describe(store), heartbeats(store), time.time()
-    places = [(row["system"], row["flow"], row["kind"]) for _, row in store.rows.items(state.DEAD_LETTERS)]
+    places, losses = [], []
+    for _, row in store.rows.items(state.DEAD_LETTERS):
+        places.append((row["system"], row["flow"], row["kind"]))
+        losses += [row] if row.get("lost") else []
     letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
     conflicts = []
     gaps: dict[str, str] = {}  # by flow, the id of its conflict about lost changes
@@ -98,6 +101,7 @@ def status(store: State) -> Row:
                 row = _outbound(store, flow, beat, lags.get(flow.name))
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
     _add_health(store, hub, beats, flows, gaps)
+    _add_missed_changes(store, hub, beats, flows, losses)
     found = {
         "bucket": store.name,
         "nodes": [_node(name, beat) for name, beat in beats.items()],
@@ -127,6 +131,26 @@ def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: li
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
         if flow.name in gaps:
             row["degraded"].append(f"Changes were lost. See: crdtsync hub conflicts show {gaps[flow.name]}")
+
+
+def _add_missed_changes(
+    store: State, hub: Description, beats: dict[str, Row], flows: list[Row], losses: list[Row]
+) -> None:
+    """Degrade each flow that is to deliver every change, and does not.  `losses` are dead letters."""
+    specs = {flow.name: flow for flow in hub.flows if flow.deliver == "changes"}
+    for row in flows:
+        if (flow := specs.get(row["name"])) is None:
+            continue
+        reasons = row["degraded"]
+        reasons += [f"{loss['reason']} See dead letter {loss['id']}." for loss in losses if loss["flow"] == flow.name]
+        if health.has_fallen_behind(store, flow):
+            reasons.append("The change log has lost changes that the flow has not sent. See [hub.retention].")
+        for source in hub.readers(flow.entity):
+            if runner_of(beats, source.system) not in ("", runner_of(beats, MERGE)):
+                reasons.append(
+                    f"{source.system} is not read by the node that merges, so changes in quick succession may arrive "
+                    "as one. Give the systems the same `nodes`."
+                )
 
 
 def _node(name: str, beat: Row) -> Row:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import time
 from typing import Any
 
 import msgspec
@@ -10,7 +11,7 @@ import msgspec
 from crdtsync.errors import ConfigError
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import consumer_name
-from crdtsync.hub.logs import cursors
+from crdtsync.hub.logs import change_starts, cursors
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
@@ -76,6 +77,9 @@ def publish(pipeline: Pipeline) -> None:
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
     rows.put(state.CONFIG, {"entities": _plain(config.entities), "systems": systems, "flows": flows})
+    for route in pipeline.routes.values():
+        if route.flow.deliver == "changes" and rows.get(state.FORMAT_KEY) >= 2:
+            change_starts.note(pipeline.state, route.flow, route.fingerprint, time.time())
     for entity, links in pipeline.links.items():
         rows.put(state.LINKS + entity, links)
     if pipeline.cipher is not None:
@@ -105,6 +109,9 @@ def drop_leftovers(pipeline: Pipeline) -> None:
             store.rows.delete(state.BACKFILLS + name)
     for rows, prefix in ((store.rows, state.GAPS), (store.rows, state.VERIFY_REQUESTS), (store.logs, state.VERIFIED)):
         rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in routes])
+    for name, _ in list(store.rows.items(change_starts.STARTS)):
+        if name not in routes or routes[name].flow.deliver != "changes":
+            store.rows.delete(change_starts.STARTS + name)
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
         if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:
             flow_conflicts.lapse(store, id, "The flow was removed.")

@@ -9,6 +9,7 @@ from typing import Any
 from crdtsync.hub import state
 from crdtsync.hub.edits import overlaps
 from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.logs import change_starts
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.merge.publishing import publish
 from crdtsync.hub.pages import Invalid
@@ -56,9 +57,11 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> No
 def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     """Forget a record: in the store, the sync state and the logs.  Flows then delete it in every target."""
     rows = pipeline.state.rows
+    keys = pipeline.change_log.erase(entity, key)  # also from before a rename
+    rows.put(change_starts.ERASURES + entity, state.unique_id())
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
-        rows.delete_all([prefix + id for id, row in rows.items(prefix) if (row["entity"], row["key"]) == (entity, key)])
-    names = [f"{entity}:{each}" for each in pipeline.change_log.erase(entity, key)]  # also from before a rename
+        rows.delete_all([prefix + id for id, row in rows.items(prefix) if _is_about(row, entity, key, keys)])
+    names = [f"{entity}:{each}" for each in keys]
     for name in names:
         pipeline.event_log.erase(name)
     with pipeline.work() as work:
@@ -79,3 +82,8 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     for name in names:
         pieces.erase(pipeline, name)
     log.info("Erased a record of %s", entity)
+
+
+def _is_about(row: dict[str, Any], entity: str, key: str, former_keys: set[str]) -> bool:
+    """The dead letter of a single change stays under the key that the record had then."""
+    return bool(row["entity"] == entity and (row["key"] == key or ("change" in row and row["key"] in former_keys)))

@@ -51,6 +51,8 @@ class Http(Connector):
         for flow in self.flows:
             if (flow.outbound or flow.options.path) and not self.settings.url:
                 found.append(Problem(f"Add `url` to [systems.{self.system.name}].", flow, "system"))
+            if flow.options.format == "debezium" and self.settings.dapr_pubsub:
+                found.append(Problem("Dapr carries CloudEvents. Remove `format`.", flow, "format"))
             if not flow.inbound:
                 continue
             if self.polled and not (flow.options.path and flow.resource):

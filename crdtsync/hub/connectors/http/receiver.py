@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Receipt, Request
-from crdtsync.hub.connectors import messages
+from crdtsync.hub.connectors import change_messages, cloudevents, messages
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.http.records import RecordFields
 from crdtsync.hub.spec import Flow, System
@@ -17,7 +17,7 @@ JSON = "application/json"
 SUBSCRIBE = "dapr/subscribe"
 DAPR = "dapr/topics/"
 # A signature covers only the body, so these may not change what a signed request means.
-UNSIGNED = frozenset({messages.ID, messages.VERSION, messages.TIME, messages.DELETED, messages.KEY})
+UNSIGNED = frozenset({messages.ID, messages.VERSION, messages.TIME, messages.DELETED, messages.KEY, messages.CHANGE})
 
 
 class Receiver:
@@ -126,6 +126,8 @@ def _payload_event(resource: str, payload: dict[str, Any], headers: Mapping[str,
     event = Event(resource, payload["data"], id=id, correlation=messages.correlation_of(headers) or id)
     messages.set_type(event, payload["type"])
     try:
+        if cloudevents.CHANGE in payload:
+            change_messages.unwrap(event)
         event.time = messages.seconds(payload["timestamp"])
         if "crdtsyncversion" in payload:
             event.id, event.version = "", messages.number(payload["crdtsyncversion"])

@@ -51,12 +51,16 @@ def send(client: HttpClient, settings: HttpSettings, flow: Flow, writes: Sequenc
 
 
 def _encode(flow: Flow, write: Write, format: str) -> tuple[bytes, dict[str, str]]:
-    event = cloudevents.build(flow, write, messages.record_of(write))
+    if format == "debezium":
+        return messages.encode(flow, write, "debezium")[0], {"content-type": "application/json"}
+    event = cloudevents.build(flow, write, messages.content_of(write))
     if format == "cloudevents":
         return jsontext.dumps(event), {"content-type": cloudevents.STRUCTURED}
     if format == "cloudevents-binary":
         return cloudevents.to_binary(event)
     payload = {"type": event["type"], "timestamp": event["time"], "crdtsyncversion": event["crdtsyncversion"]}
+    if write.transition is not None:
+        payload[cloudevents.CHANGE] = event[cloudevents.CHANGE]
     return jsontext.dumps({**payload, "data": event["data"]}), {"content-type": "application/json"}
 
 

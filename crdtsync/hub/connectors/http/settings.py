@@ -67,8 +67,8 @@ class HttpOptions(Table, kw_only=True):
         ""
     )
     format: Annotated[
-        Literal["json", "cloudevents", "cloudevents-binary"],
-        about('Outbound: `"json"`, `"cloudevents"` (structured) or `"cloudevents-binary"`.'),
+        Literal["json", "cloudevents", "cloudevents-binary", "debezium"],
+        about('Outbound: `"json"`, `"cloudevents"` (structured), `"cloudevents-binary"`, or `"debezium"` for changes.'),
     ] = "json"
     updated_field: Annotated[
         str,

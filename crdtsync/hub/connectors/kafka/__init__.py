@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
@@ -9,7 +10,7 @@ from typing import Annotated, Any
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
-from crdtsync.hub import expressions
+from crdtsync.hub import expressions, jsontext
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
@@ -19,6 +20,16 @@ from crdtsync.hub.spec import Flow, Table
 
 # Errors that are the fault of one message.
 REJECTIONS = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE, KafkaError.INVALID_RECORD}
+
+
+def _records(flow: Flow, write: Write) -> Iterator[tuple[bytes, bytes | None, dict[str, str]]]:
+    """(key, value, headers).  A value of None is a tombstone, after which compaction removes the record's messages."""
+    is_debezium = flow.options.format == "debezium"
+    key = jsontext.dumps(write.key_data) if is_debezium else write.key.encode()
+    body, headers = messages.encode(flow, write, flow.options.format)
+    yield key, None if body == b"null" else body, headers
+    if write.transition is not None and (write.erase or (write.deleted and is_debezium)):
+        yield key, None, messages.encode(flow, dataclasses.replace(write, transition=None, id=f"{write.id}-0"))[1]
 
 
 class Kafka(Connector):
@@ -35,7 +46,7 @@ class Kafka(Connector):
     class Options(Table, kw_only=True):
         format: Annotated[
             messages.Format,
-            about('Outbound: `"json"` or `"cloudevents"`. Both are described in [Messages](../messages.md).'),
+            about('Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md).'),
         ] = "json"
 
     @cached_property
@@ -81,17 +92,16 @@ class Kafka(Connector):
         errors: dict[int, Any] = {}
 
         def report(index: int, error: Any, _: object = None) -> None:
-            errors[index] = error
+            errors[index] = errors.get(index) or error
 
         self.producer.poll(0)
         self.connection.down = False  # what happened while idle is over, or will be reported again
         for index, write in enumerate(writes):
-            body, headers = messages.encode(flow, write, flow.options.format)
-            value = None if body == b"null" else body  # a tombstone, so that compaction removes the record
             try:
-                self.producer.produce(
-                    flow.resource, value, write.key.encode(), headers=headers, on_delivery=partial(report, index)
-                )
+                for key, value, headers in _records(flow, write):
+                    self.producer.produce(
+                        flow.resource, value, key, headers=headers, on_delivery=partial(report, index)
+                    )
             except KafkaException as error:
                 report(index, error.args[0])
         deadline = time.monotonic() + self.settings.timeout

@@ -68,7 +68,7 @@ class RabbitMQ(Connector):
     class Options(Table, kw_only=True):
         format: Annotated[
             messages.Format,
-            about('Outbound: `"json"` or `"cloudevents"`. Both are described in [Messages](../messages.md).'),
+            about('Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md).'),
         ] = "json"
         exchange: Annotated[str, about("Outbound: the exchange to publish to.", default="the default exchange")] = ""
 

@@ -44,7 +44,9 @@ class RedisOptions(Table, kw_only=True):
     ] = "invalidate"
     store_as: Annotated[Literal["json", "hash"], about('Write-through: a JSON string, or a `"hash"`.')] = "json"
     ttl: Annotated[Seconds, about("Write-through: each write sets this expiry.", default="none")] = Seconds(0)
-    format: Annotated[Format, about('Outbound stream: `"json"` or `"cloudevents"`.')] = "json"
+    format: Annotated[Format, about('Outbound stream: `"json"`, `"cloudevents"`, or `"debezium"` for changes.')] = (
+        "json"
+    )
     body_field: Annotated[str, about("Stream: the field that holds the message.")] = "body"
     max_length: Annotated[Count, about("Outbound stream: Redis trims it to about this many entries.")] = 100_000
     start: Annotated[
