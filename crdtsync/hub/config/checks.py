@@ -11,6 +11,7 @@ from typing import Any
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
 from crdtsync.hub import expressions
+from crdtsync.hub.config import changes
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
@@ -197,6 +198,7 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
         and (personal := [name for name in written if name in fields and fields[name].pii])
     ):
         yield (*keys, "map"), f"{personal[0]!r} is personal data. Allow it with pii = true, or list it in `read_only`."
+    yield from (((*keys, key), message) for key, message in changes.mistakes(config, flow))
     if movements := flow.movements:
         if flow.direction != "in" or movements.field not in fields or fields[movements.field].merge != "ledger":
             yield (*keys, "movements"), '`movements` needs direction = "in" and a field with merge = "ledger".'

@@ -160,7 +160,7 @@ class Link(Struct, array_like=True):
                 self._note_echo(name, value)
             elif counts(policy := rules.policies.get(name), value):
                 is_first = old is UNKNOWN and not revived
-                edited_at = first_time(value, time, baseline=baseline) if is_first else time
+                edited_at = first_time(value, self._after_return(time), baseline=baseline) if is_first else time
                 seen = max(deleted_at, self._seen(name))
                 old = None if old is UNKNOWN else old
                 self.edits[name] = next_edit(policy, self.edits.get(name), old, value, edited_at, seen)
@@ -168,6 +168,11 @@ class Link(Struct, array_like=True):
         if own:
             self.pending = {}
         return edited
+
+    def _after_return(self, time: Time) -> Time:
+        """An event after the record's second creation is not dated before that, or the deletion would undo it."""
+        existence = self.edits.get(EXISTS)
+        return max(time, existence.time) if existence is not None and existence.old is False else time
 
     def take_echo(self, name: str, value: Any) -> None:
         """The system has a value from the hub, although no echo has said so."""
