@@ -48,6 +48,8 @@ class Mapper:
         self._withheld = {*flow.read_only, *(() if flow.pii else fields.personal)}
         self._names: set[str] = set()  # of the last record that was read; they are valid
         self._sent: set[str] = set()  # the fields that the flow wrote of the last record
+        self._listed = {} if flow.all_columns else fields.converters  # the fields that stand in for a `map`
+        self.table_columns: frozenset[str] | None = None  # if `tables/` has set them, it writes no others
 
     def reading_columns(self) -> Columns | None:
         """None unless the flow reads plain columns, without a condition or a transform."""
@@ -55,8 +57,8 @@ class Mapper:
             return None
         if self._paths:
             return Columns(self._only_key, self._columns) if self._columns else None
-        declared = {name: name for name in self.fields.converters if name not in self._key_columns}
-        return Columns(self._only_key, declared if self.fields.converters else None)
+        declared = {name: name for name in self._listed if name not in self._key_columns}
+        return Columns(self._only_key, declared if self._listed else None)
 
     def writing_columns(self) -> Columns | None:
         """None unless the flow writes plain columns, without a transform or personal data."""
@@ -114,7 +116,7 @@ class Mapper:
             values = {name: data[column] for name, column in self._columns.items() if column in data}
         elif self._getters:
             values = self._call("map", self._mapped, data)
-        elif declared := self.fields.converters:
+        elif declared := self._listed:
             values = {name: data[name] for name in declared if name in data and name not in self._key_columns}
         else:
             values = dict(data)
@@ -151,8 +153,9 @@ class Mapper:
             return name in self._paths and name not in self._withheld
         if self._paths:
             return name in self._paths
-        declared = self.fields.converters
-        return not (self.flow.inbound and declared) or name in declared
+        if self.table_columns is not None and name not in self.table_columns:
+            return False
+        return not (self.flow.inbound and self._listed) or name in self._listed
 
     def key_data(self, key: str) -> dict[str, Any]:
         """A key in the system's shape.  Raises Invalid."""
@@ -168,7 +171,7 @@ class Mapper:
 
     def select(self, values: Mapping[str, Any]) -> dict[str, Any]:
         """The fields that the flow writes."""
-        if self._sent.issuperset(values):
+        if self._sent.issuperset(values) and (self.table_columns is None or self.table_columns.issuperset(values)):
             return dict(values)
         selected = {name: value for name, value in values.items() if self.sends(name)}
         self._sent = set(selected)

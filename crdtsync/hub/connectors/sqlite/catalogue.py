@@ -50,12 +50,14 @@ class SQLiteDialect(ddl.Dialect):
     numbering_is_primary_key = True
 
     def type_of(self, column: Column, table: TableDefinition) -> str:
+        if column.kind == "integer" and column.unsigned and (column.size or 8) >= 8 and not column.generated:
+            # The largest values are written as text, which a numeric type would turn into a float.
+            is_key = any(column.name in key for key in (*table.keys, *(each.columns for each in table.foreign_keys)))
+            return "DECIMAL_TEXT(20, 0)" if is_key else ""
         if column.kind == "integer" and not column.generated and table.primary_key == (column.name,):
             return "BIGINT"  # INTEGER would number new rows
         if column.dialect == self.name:
             return column.declared
-        if column.kind == "integer" and column.unsigned and (column.size or 8) >= 8 and not column.generated:
-            return "DECIMAL_TEXT(20, 0)"
         if column.kind == "decimal":
             digits = f"({column.size}, {column.scale or 0})" if column.size else ""
             # A type with TEXT in its name keeps its values as they are written.

@@ -10,7 +10,7 @@ from crdtsync.hub.units import Seconds
 
 
 class Settings(Table, kw_only=True):
-    path: Annotated[str, about("The database file, relative to the hub file. The hub does not create it.")]
+    path: Annotated[str, about("The database file, relative to the hub file. Only `table_like` creates it.")]
     timeout: Annotated[Seconds, about("How long to wait for another writer's lock.")] = Seconds(10)
     check_interval: Annotated[Seconds, about("How often to look whether the file has changed.")] = Seconds(0.01)
 

@@ -1,0 +1,15 @@
+"""Creates the tables of the flows that have `table_like`, and follows the columns of their models.
+
+A table's *model* is the table of the same entity in the system that `table_like` names.
+
+- The hub alters only the tables that it has created.  It adds columns and removes NOT NULL, and drops nothing.
+- A flow without a `map` writes only the columns that its table is known to have.  When the table gains one, all records
+  are delivered again.  So a change that comes before its column is late, and no dead letter.
+- A table that has vanished is created again after a while.  Its missing rows are no deletions.
+
+| module        | job                                                              |
+|---------------|------------------------------------------------------------------|
+| `likeness`    | what a table should look like, given its model and the two flows |
+| `differences` | how a table differs from that, and the warnings about it         |
+| `keeper`      | the thread of one system that creates and alters its tables      |
+"""
