@@ -4,27 +4,29 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from typing import Any
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
-from crdtsync.hub.connector import Problem, Unavailable
+from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.spec import HubConfig
 
 Row = dict[str, Any]
 
 
-def check(path: str | os.PathLike[str], *, connect: bool = True) -> Iterator[Row]:
+def check(
+    path: str | os.PathLike[str], *, connect: bool = True, environment: Mapping[str, str] | None = None
+) -> Iterator[Row]:
     """Findings as they are made: level (`error`, `warning` or `ok`), where (`file:line`), system and message.
 
     A system without errors gets one `ok`.  Systems are only checked once the file is valid.
     """
     try:
-        config = load(path)
+        config = load(path, environment)
     except ConfigError as error:
         for line in error.message.splitlines():
             match = re.fullmatch(rf"({re.escape(os.path.normpath(path))}(?::\d+)?): (.*)", line)
@@ -61,6 +63,19 @@ def _file(config: HubConfig) -> Iterator[Row]:
             yield _finding("error", config.where("hub", key), "", f"Cannot read {name}. Correct `{key}`.")
 
 
+def _connected(connector: Connector) -> Iterator[Problem]:
+    """A table that the hub will create is not missing, and what hinders the creation of several is said once."""
+    modelled = {flow.resource for flow in connector.flows if flow.table_like and not flow.dry_run}
+    coming = {resource for resource in modelled if connector.catalogue().table(resource) is None}
+    said = set()
+    for problem in connector.check():
+        if problem.key == "resource" and problem.flow is not None and problem.flow.resource in coming:
+            continue
+        if problem.key != "table_like" or problem.message not in said:
+            said.add(problem.message)
+            yield problem
+
+
 def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
     system, found = config.systems[name], []
     if len(set(system.nodes)) == 2 and system.quorum:
@@ -74,7 +89,9 @@ def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
     try:
         with closing(new_connector(config, name)) as connector:
             found += connector.validate()
-            found += [problem for problem in (connector.check() if connect else ()) if problem not in found]
+            for problem in _connected(connector) if connect else ():
+                if problem not in found:
+                    found.append(problem)
     except Unavailable as error:
         found.append(Problem(str(error)))
     except Exception as error:

@@ -36,7 +36,7 @@ category = "manual"                   # when edits collide, a person decides: cr
 # The ERP's price wins, and a change of more than half waits for a person.
 price = { merge = "rank", order = ["erp", "shop"], type = "decimal", review_above = "50%" }
 
-# Other types: postgres, shopify, woocommerce, debezium, http, kafka, rabbitmq, sqs, redis, opensearch, files.
+# Other types: postgres, mysql, shopify, woocommerce, debezium, http, kafka, rabbitmq, sqs, redis, opensearch, files.
 [systems.erp]
 type = "sqlite"
 path = "example-erp.db"
@@ -85,13 +85,17 @@ DATABASES = {
 }
 
 
+def refuse_to_replace(path: Path, *, force: bool) -> None:
+    if path.exists() and not force:
+        raise FileThere(f"{path} exists already.", hint="Name another file, or pass --force to replace it.")
+
+
 def write_starter(path: Path, *, force: bool = False) -> list[Path]:
     """Write the file, and beside it the databases that are not there yet.  Returns what was written.
 
     Raises FileThere unless `force` is set, and OSError.
     """
-    if path.exists() and not force:
-        raise FileThere(f"{path} exists already.", hint="Name another file, or pass --force to replace it.")
+    refuse_to_replace(path, force=force)
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(TEXT, encoding="utf-8")
     missing = [path.with_name(name) for name in DATABASES if not path.with_name(name).exists()]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shlex
 from collections import Counter
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -16,18 +19,65 @@ from crdtsync.daemon.escape import safe
 
 @click.command("init")
 @click.argument("file", type=FilePath(), default="hub.toml", metavar="[FILE]")
+@click.option("--from", "source", metavar="URL", help="The database whose tables to take.")
+@click.option("--to", "targets", metavar="URL", multiple=True, help="A database that gets them. Repeat it for more.")
+@click.option("--two-way", is_flag=True, help="Changes in any of the databases reach all others.")
+@click.option("--tables", metavar="NAMES", multiple=True, help="Only these, with commas between. `*` matches any text.")
+@click.option("--insecure", is_flag=True, help="Allow connections without TLS to other machines.")
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
-def init(file: Path, force: bool) -> None:
-    """Write a commented starter file that runs without any server.
+def init(
+    file: Path,
+    source: str | None,
+    targets: tuple[str, ...],
+    two_way: bool,
+    tables: tuple[str, ...],
+    insecure: bool,
+    force: bool,
+) -> None:
+    """Write a hub file: for whole databases, or a starter that needs no server.
 
-    FILE is hub.toml by default. The two SQLite databases that it keeps in step are created beside it.
+    FILE is hub.toml by default. With --from and --to, it connects every table of a database with other databases, which
+    are not changed yet. A URL is postgresql://user@host/database, mysql://user@host/database or sqlite:///file.db.
+
+    Without them, it is a commented example. The two SQLite databases that it keeps in step are created beside it.
     """
+    from crdtsync.hub.operations.setup.draft import Request, write_hub_file
     from crdtsync.hub.operations.starter import write_starter
 
-    say(f"Wrote {', '.join(map(str, write_starter(file, force=force)))}. Next:")
-    say(f"  crdtsync hub check {shlex.quote(str(file))}")
+    if re.match(r"(postgres(ql)?|mysql|mariadb|sqlite):/", str(file)):
+        raise click.UsageError("FILE is the hub file to write. Put --from or --to before each URL.")
+    if source and targets:
+        outcome = write_hub_file(file, Request(source, targets, two_way, tables, insecure), force=force)
+        say(f"Wrote {file}.")
+        for note in outcome.notes:
+            say(note)
+        _say_next_steps(file, outcome.passwords)
+    elif source is not None or targets or two_way or tables or insecure:
+        raise click.UsageError("Name the databases with both --from and --to.")
+    else:
+        say(f"Wrote {', '.join(map(str, write_starter(file, force=force)))}. Next:")
+        say(f"  crdtsync hub check {shlex.quote(str(file))}")
+        say(f"  crdtsync start data --hub {shlex.quote(str(file))}")
+        say("  crdtsync hub why product:A-1      # in another terminal")
+
+
+def _say_next_steps(file: Path, passwords: dict[str, str]) -> None:
+    from crdtsync.hub.operations.check import check as findings_of
+
+    findings = [row for row in findings_of(file, environment={**os.environ, **passwords}) if row["level"] != "ok"]
+    for line in dict.fromkeys(map(_line, findings)):
+        say(line)
+    has_errors = any(row["level"] == "error" for row in findings)
+    say("Correct the errors. Then:" if has_errors else "Next:")
+    for variable in passwords:
+        say(f"  export {variable}=...      # the password from the URL, which is not in the file")
+    if has_errors:
+        say(f"  crdtsync hub check {shlex.quote(str(file))}")
     say(f"  crdtsync start data --hub {shlex.quote(str(file))}")
-    say("  crdtsync hub why product:A-1      # in another terminal")
+
+
+def _line(finding: dict[str, Any]) -> str:
+    return ": ".join(filter(None, (finding["where"], finding["level"], finding["system"], finding["message"])))
 
 
 @click.command("check")
@@ -45,7 +95,7 @@ def check(file: Path, offline: bool, output: str) -> int:
     for row in findings_of(file, connect=not offline):
         findings.append(row)
         if output == "table":
-            click.echo(safe(": ".join(filter(None, (row["where"], row["level"], row["system"], row["message"])))))
+            click.echo(safe(_line(row)))
     levels = Counter(row["level"] for row in findings)
     if output != "table":
         Printer(output).rows(findings, ())

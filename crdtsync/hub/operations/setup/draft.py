@@ -1,0 +1,116 @@
+"""Reads the catalogues, writes the hub file, and says what a person should know about it."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub.catalogue import Catalogue
+from crdtsync.hub.config import parse
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.operations.errors import NotFound, Rejected
+from crdtsync.hub.operations.setup import entities
+from crdtsync.hub.operations.setup.addresses import Address, addresses
+from crdtsync.hub.operations.setup.entities import Subject
+from crdtsync.hub.operations.setup.targets import Target, target_of
+from crdtsync.hub.operations.setup.text import hub_text, systems_text
+from crdtsync.hub.operations.starter import refuse_to_replace
+
+
+@dataclass
+class Request:
+    source: str  # a URL, like each of the targets
+    targets: Sequence[str]
+    two_way: bool = False
+    tables: Sequence[str] = ()  # see `entities.chosen_tables`
+    insecure: bool = False
+
+
+@dataclass
+class Outcome:
+    notes: list[str]  # sentences for a person
+    passwords: dict[str, str] = field(repr=False)  # by the environment variables that the file needs
+
+
+def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outcome:
+    """Raises FileThere unless `force` is set, Rejected, NotFound for a database that cannot be read, and OSError."""
+    refuse_to_replace(path, force=force)
+    everything = addresses(request.source, request.targets, path.parent)
+    source = everything[0]
+    if source.file is not None and not source.file.is_file():
+        raise NotFound(f"The database {source.file} does not exist. Correct --from.")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with _catalogue(source, path, request) as catalogue:
+        tables = entities.chosen_tables(catalogue, request.tables)
+        left_out = {table.name: reason for table in tables if (reason := entities.obstacle(table))}
+        usable = [catalogue.fitted(table) for table in tables if table.name not in left_out]
+    notes = [f"Left out {name}: {reason}." for name, reason in left_out.items()]
+    if not usable:
+        raise Rejected(" ".join([f"{source.name} has no table that the hub can follow.", *notes]))
+    subjects, targets = entities.subjects(usable, two_way=request.two_way), []
+    for address in everything[1:]:
+        with _catalogue(address, path, request) as catalogue:
+            targets.append(target_of(address, catalogue.tables(), source, subjects))
+    for placement in (each for target in targets for each in target.placements):
+        if placement.exists and placement.subject.has_local_ids:
+            placement.subject.match = placement.subject.natural_key
+    systems = systems_text(everything, insecure=request.insecure)
+    path.write_text(hub_text(systems, source, subjects, targets, two_way=request.two_way), encoding="utf-8")
+
+    verb = "kept in step with" if request.two_way else "copied to"
+    summary = f"Tables of {source.name} that are {verb} {', '.join(each.name for each in everything[1:])}"
+    notes = [f"{summary}: {len(subjects)}.", *notes, *_loose_ends(subjects)]
+    notes += [note for target in targets for note in _about_target(target, two_way=request.two_way)]
+    return Outcome(notes, {name: value for each in everything for name, value in each.environment.items()})
+
+
+@contextmanager
+def _catalogue(address: Address, path: Path, request: Request) -> Iterator[Catalogue]:
+    try:
+        config = parse(systems_text([address], insecure=request.insecure), path, {**os.environ, **address.environment})
+    except ConfigError as error:
+        message = re.sub(rf"^{re.escape(str(path))}(:\d+)?: ", "", error.message)
+        message = re.sub(r"`(dsn|url)`", "the URL", message).replace("set insecure = true", "pass --insecure")
+        raise Rejected(f"{address.name}: {message}") from None
+    try:
+        with closing(new_connector(config, address.name)) as connector:
+            yield connector.catalogue()
+    except Unavailable as error:
+        message = f"Cannot read the tables of {address.location}. {config.redact(str(error))}"
+        raise NotFound(message, hint="Check the URL. A server must be running, and have the database.") from None
+
+
+def _loose_ends(subjects: list[Subject]) -> Iterator[str]:
+    names = {subject.table.name for subject in subjects}
+    for table in (subject.table for subject in subjects):
+        for parent in dict.fromkeys(key.table for key in table.foreign_keys if key.table not in names):
+            yield f"{table.name} refers to {parent}, which is left out. The values are copied without the foreign key."
+
+
+def _about_target(target: Target, *, two_way: bool) -> Iterator[str]:
+    name, existing = target.address.name, [each for each in target.placements if each.exists]
+    yield from (f"Left out {table} for {name}: {reason}." for table, reason in target.left_out.items())
+    if created := len(target.placements) - len(existing):
+        yield f"Tables that the hub will create in {name}: {created}."
+    if existing:
+        effect = (
+            "Their rows are merged with the source's." if two_way else "Rows with the source's keys are overwritten."
+        )
+        yield f"{name} has these tables already: {', '.join(each.resource for each in existing)}. {effect}"
+    for each in target.placements:
+        table = each.subject.table
+        if lacking := ", ".join(column.name for column in table.columns if column.name not in each.columns):
+            yield f"{each.resource} in {name} lacks these columns, which are not copied there: {lacking}."
+        if each.resource != table.name and not each.exists:
+            yield f"{table.name} is named {each.resource} in {name}."
+    if unpaired := [each.resource for each in existing if each.subject.has_local_ids and not each.subject.match]:
+        yield (
+            f"These tables of {name} have no unique key besides their id: {', '.join(unpaired)}. If they have rows "
+            "that the source has too, give their entities a `match`, or every such row will be there twice."
+        )

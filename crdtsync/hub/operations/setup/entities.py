@@ -1,0 +1,108 @@
+"""Chooses the tables of the source, and makes an entity of each."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+
+from crdtsync.hub.catalogue import Catalogue, Column, TableDefinition
+from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, plain_name
+
+NO_KEY_KINDS = {"bytes": "binary data", "boolean": "true or false", "json": "JSON or an array"}
+
+
+@dataclass
+class Subject:
+    """A table of the source, as an entity."""
+
+    name: str
+    table: TableDefinition
+    key: tuple[str, ...]
+    has_local_ids: bool = False
+    foreign_keys: dict[str, str] = field(default_factory=dict)  # column -> entity
+    match: tuple[str, ...] = ()
+
+    @property
+    def natural_key(self) -> tuple[str, ...]:
+        """A unique key that means the same in every database, if there is one."""
+        usable = [key for key in self.table.unique_keys if not {*self.key, *self.foreign_keys}.intersection(key)]
+        return min(usable, key=lambda key: not _is_filled(self.table, key), default=())
+
+
+def chosen_tables(catalogue: Catalogue, wanted: Sequence[str]) -> list[TableDefinition]:
+    """`wanted` has names, lists of names with commas, and patterns.  Without any, all.  Raises Rejected."""
+    tables = {table.name: table for table in catalogue.tables()}
+    if not wanted:
+        return list(tables.values())
+    chosen: dict[str, TableDefinition] = {}
+    for text in wanted:
+        for name in [text] if text in tables else filter(None, map(str.strip, text.split(","))):
+            exact = tables.get(name) or catalogue.table(name)
+            found = [exact] if exact else [table for table in tables.values() if fnmatchcase(table.name, name)]
+            if not found:
+                by_case = {known.casefold(): known for known in tables}
+                close = [by_case[each] for each in difflib.get_close_matches(name.casefold(), by_case, n=1)]
+                advice = (
+                    f"Did you mean {close[0]!r}?" if close else f"It has: {', '.join(list(tables)[:50]) or 'none'}."
+                )
+                raise Rejected(f"The source has no table {name!r}. {advice}")
+            chosen |= {table.name: table for table in found}
+    return list(chosen.values())
+
+
+def obstacle(table: TableDefinition) -> str:
+    """Why a table cannot be an entity, or an empty string."""
+    if table.unsupported:
+        return table.unsupported
+    if not all(column.name.isprintable() and 0 < len(column.name.encode()) <= 255 for column in table.columns):
+        return "the name of one of its columns is empty, too long or not printable"
+    if _key_of(table):
+        return ""
+    for column in _columns(table, table.primary_key):
+        if column.kind in NO_KEY_KINDS:
+            return f"its key {column.name!r} is {NO_KEY_KINDS[column.kind]}, and a key must be text or a number"
+    return "it has no primary key, and no unique key whose columns are NOT NULL"
+
+
+def subjects(tables: Sequence[TableDefinition], *, two_way: bool) -> list[Subject]:
+    """Of tables without an obstacle."""
+    names, found = Names(NAME_LENGTH_MAX), {}
+    for table in tables:
+        subject = found[table.name] = Subject(names.take(plain_name(table.name, "table")), table, _key_of(table))
+        (first, *others), referring = _columns(table, subject.key), (key.columns for key in table.foreign_keys)
+        is_numbered = first.generated and not others and not any(first.name in columns for columns in referring)
+        subject.has_local_ids = two_way and is_numbered
+    for subject in found.values():
+        parents = {column.name: _parent(subject, column.name, found, set()) for column in subject.table.columns}
+        subject.foreign_keys = {name: parent.name for name, parent in parents.items() if parent is not None}
+    return list(found.values())
+
+
+def _parent(subject: Subject, column: str, by_table: dict[str, Subject], seen: set[tuple[str, str]]) -> Subject | None:
+    """The entity whose key a column holds.  Local ids are followed to the table that generates them."""
+    seen.add((subject.name, column))
+    found = []
+    for key in subject.table.foreign_keys:
+        if column in key.columns and (parent := by_table.get(key.table)):
+            referenced = key.referenced[key.columns.index(column)]
+            if parent.key == (referenced,):
+                found.append(parent)
+            if (parent.name, referenced) not in seen and (further := _parent(parent, referenced, by_table, seen)):
+                found.append(further)
+    return min(found, key=lambda each: not each.has_local_ids, default=None)
+
+
+def _key_of(table: TableDefinition) -> tuple[str, ...]:
+    keys = (key for key in table.keys if key == table.primary_key or _is_filled(table, key))
+    return next((key for key in keys if all(each.kind not in NO_KEY_KINDS for each in _columns(table, key))), ())
+
+
+def _is_filled(table: TableDefinition, key: tuple[str, ...]) -> bool:
+    return not any(column.nullable for column in _columns(table, key))
+
+
+def _columns(table: TableDefinition, names: tuple[str, ...]) -> list[Column]:
+    return [column for name in names if (column := table.column(name))]

@@ -1,0 +1,84 @@
+"""Finds the table of each entity in a target, or names the one that the hub will create."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from crdtsync.hub.catalogue import TableDefinition
+from crdtsync.hub.operations.setup.addresses import Address
+from crdtsync.hub.operations.setup.entities import Subject
+from crdtsync.hub.operations.setup.names import Names
+
+NAME_BYTES_MAX = {"postgres": 63, "mysql": 64, "sqlite": 1000}
+
+
+@dataclass
+class Placement:
+    """Where a target has the records of an entity."""
+
+    subject: Subject
+    resource: str
+    columns: dict[str, str]  # by their names in the source; without those that an existing table lacks
+    exists: bool
+
+
+@dataclass
+class Target:
+    address: Address
+    placements: list[Placement] = field(default_factory=list)
+    left_out: dict[str, str] = field(default_factory=dict)  # the reason, by the table's name in the source
+
+
+def target_of(address: Address, tables: Sequence[TableDefinition], source: Address, subjects: list[Subject]) -> Target:
+    """`tables` are those that it has."""
+    target, names = Target(address), Names(NAME_BYTES_MAX[address.type])
+    keeps_names = address.type == source.type
+    # A table whose name is fine as it is keeps it.
+    for subject in sorted(subjects, key=lambda each: "." in each.table.name):
+        name = subject.table.name if keeps_names else names.take(subject.table.name.replace(".", "_").rstrip())
+        # Unless the difference in case is what tells two tables of the source apart.
+        candidates = [each.name for each in tables if each.name == name or not _has_table(subjects, each.name)]
+        existing = next((each for each in tables if each.name == _alike(name, candidates)), None)
+        if existing is None:
+            target.placements.append(Placement(subject, name, _new_columns(subject, address, source), exists=False))
+        elif reason := _obstacle(subject, existing):
+            target.left_out[subject.table.name] = reason
+        else:
+            target.placements.append(Placement(subject, existing.name, _shared(subject, existing), exists=True))
+    return target
+
+
+def _has_table(subjects: list[Subject], name: str) -> bool:
+    return any(subject.table.name == name for subject in subjects)
+
+
+def _alike(name: str, names: Sequence[str]) -> str | None:
+    """The name itself, or the only one that differs from it by case."""
+    similar = [each for each in names if each.casefold() == name.casefold()]
+    return name if name in names else similar[0] if len(similar) == 1 else None
+
+
+def _new_columns(subject: Subject, address: Address, source: Address) -> dict[str, str]:
+    if address.type == source.type:
+        return {column.name: column.name for column in subject.table.columns}
+    names = Names(NAME_BYTES_MAX[address.type])
+    return {column.name: names.take(column.name.rstrip() or "_") for column in subject.table.columns}
+
+
+def _shared(subject: Subject, existing: TableDefinition) -> dict[str, str]:
+    ours = [column.name for column in subject.table.columns]
+    theirs = [column.name for column in existing.columns]
+    pairs = {name: _alike(name, [each for each in theirs if each == name or each not in ours]) for name in ours}
+    return {name: other for name, other in pairs.items() if other is not None}
+
+
+def _obstacle(subject: Subject, existing: TableDefinition) -> str:
+    if existing.unsupported:
+        return f"{existing.name} exists there, but {existing.unsupported}"
+    shared = _shared(subject, existing)
+    if lacking := [name for name in subject.key if name not in shared]:
+        return f"{existing.name} exists there, but lacks the key column {lacking[0]!r}"
+    if shared.keys() == set(subject.key) and len(subject.table.columns) > len(subject.key):
+        return f"{existing.name} exists there, but has only the key in common with it"
+    return ""

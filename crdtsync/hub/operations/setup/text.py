@@ -1,0 +1,124 @@
+"""The text of a hub file that connects whole databases."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+
+from crdtsync.hub.operations.setup.addresses import Address
+from crdtsync.hub.operations.setup.entities import Subject
+from crdtsync.hub.operations.setup.targets import Placement, Target
+
+Value = str | bool | Sequence[str] | Mapping[str, "Value"]
+
+# Other kinds arrive as the same value from every database.  SQLite returns a float for a decimal.
+FIELD_TYPES = {"decimal": "decimal", "other": "string"}
+HEADER = """\
+# A crdtsync hub file, written by `crdtsync hub init`.  You can edit it.
+#
+#   crdtsync hub check FILE           tests the file and each connection
+#   crdtsync start data --hub FILE    runs it
+#   crdtsync hub status               shows how it is doing
+#
+# Paths are relative to this file.  In any text, ${NAME} is replaced by that environment variable.
+"""
+FLOWS = """\
+# entity = "*" stands for every entity that has no flow of its own in the system.
+# all_columns reads and writes every column, new ones too, and not only the listed fields.
+# table_like creates missing tables like those of that system, and adds their new columns."""
+ENTITIES = """\
+# An entity for each table.  Add one to add a table."""
+TWO_WAY = """\
+# The latest edit of a field wins, unless the field names another policy, as in: fields.price = { merge = "manual" }
+# With ids = "local", each database numbers its new rows itself, and the hub translates the foreign keys."""
+
+
+def systems_text(addresses: Sequence[Address], *, insecure: bool) -> str:
+    tables = []
+    for address in addresses:
+        settings = address.settings(insecure=insecure)
+        lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
+        tables.append("\n".join([f"[systems.{address.name}]", *lines]))
+    return "\n\n".join(tables)
+
+
+def hub_text(systems: str, source: Address, subjects: list[Subject], targets: list[Target], *, two_way: bool) -> str:
+    reading = {"system": source.name, "entity": "*", "direction": "both" if two_way else "in"}
+    flows = [_table("[[flows]]", {**reading, "all_columns": True})]
+    for target in targets:
+        flows += _target_flows(target, source, "both" if two_way else "out")
+    entities = [_entity(subject) for subject in subjects]
+    comment = f"{ENTITIES}\n{TWO_WAY}" if two_way else ENTITIES
+    return "\n\n".join([HEADER.rstrip(), systems, FLOWS, *flows, comment, *entities]) + "\n"
+
+
+def _target_flows(target: Target, source: Address, direction: str) -> Iterator[str]:
+    def flow(entity: Value, own: Mapping[str, Value]) -> str:
+        keys = {"system": target.address.name, "entity": entity, "direction": direction, **own}
+        return _table("[[flows]]", {**keys, "all_columns": "map" not in own, "table_like": source.name})
+
+    differences = {each.subject.name: _differences(each) for each in target.placements}
+    if ordinary := [name for name, own in differences.items() if not own]:
+        yield flow(ordinary if target.left_out else "*", {})
+    yield from (flow(name, own) for name, own in differences.items() if own)
+
+
+def _differences(placement: Placement) -> dict[str, Value]:
+    """The keys in which a target's flow differs from the source's."""
+    subject, columns = placement.subject, placement.columns
+    own: dict[str, Value] = {} if placement.resource == subject.table.name else {"resource": placement.resource}
+    if (key := tuple(columns[name] for name in subject.key)) != subject.key:
+        own["key"] = _one_or_list([_path(name) for name in key])
+    if any(columns.get(each.name) != each.name for each in subject.table.columns if each.name not in subject.key):
+        own["map"] = {name: _path(theirs) for name, theirs in columns.items() if name not in subject.key}
+    return own
+
+
+def _entity(subject: Subject) -> str:
+    keys: dict[str, Value] = {
+        "resource": subject.table.name,
+        "key": _one_or_list([_path(name) for name in subject.key]),
+        "ids": "local" if subject.has_local_ids else "",
+        "match": _one_or_list(subject.match),
+        "foreign_keys": subject.foreign_keys,
+    }
+    lines = [_table(f"[entities.{subject.name}]", keys)]
+    for column in subject.table.columns:
+        is_loose = column.kind == "other" and column.dialect == "sqlite"  # it takes values of any type
+        if column.kind in FIELD_TYPES and not (is_loose or column.name in (*subject.key, *subject.foreign_keys)):
+            lines.append(f"fields.{_key(column.name)} = {_value({'type': FIELD_TYPES[column.kind]})}")
+    return "\n".join(lines)
+
+
+def _one_or_list(names: Sequence[str]) -> Value:
+    return names[0] if len(names) == 1 else names
+
+
+def _path(column: str) -> str:
+    """A column in JMESPath."""
+    return column if re.fullmatch(r"[A-Za-z_]\w*", column, re.ASCII) else json.dumps(column, ensure_ascii=False)
+
+
+def _table(header: str, keys: Mapping[str, Value]) -> str:
+    return "\n".join([header, *(f"{key} = {_value(value)}" for key, value in keys.items() if value)])
+
+
+def _key(name: str) -> str:
+    return name if re.fullmatch(r"[\w-]+", name, re.ASCII) else _string(name)
+
+
+def _value(value: Value) -> str:
+    if isinstance(value, bool):
+        return json.dumps(value)
+    if isinstance(value, str):
+        return _string(re.sub(r"\$(?=\{\w+(:-[^}]*)?\})", "$$", value))  # or the reader would see a variable
+    if isinstance(value, Mapping):
+        return "{ " + ", ".join(f"{_key(key)} = {_value(item)}" for key, item in value.items()) + " }"
+    return "[" + ", ".join(map(_value, value)) + "]"
+
+
+def _string(text: str) -> str:
+    if '"' in text and "'" not in text and text.isprintable():
+        return f"'{text}'"
+    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")
