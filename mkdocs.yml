@@ -49,6 +49,7 @@ nav:
       - guide/feed.md
       - guide/import-export.md
       - guide/hub.md
+      - guide/hub-databases.md
       - guide/hub-operations.md
       - guide/hub-verification.md
       - guide/hub-history.md
