@@ -3,8 +3,8 @@
 A page of changes is one compressed row, written in the same batch as the records.  Each run of a hub on a node appends
 to a *segment* of its own for each entity, so a failover or a restored node overwrites nothing.  A segment numbers its
 changes from 0, and a page's key ends with the number of its first change.  A reader therefore knows the key of the next
-page, and notices if retention has removed it.  A new segment sorts after all that its node has seen, whatever the clocks
-say, so reading one segment after the other gives the changes of each record in order.
+page, and notices if retention has removed it.  A new segment sorts after all that its node has seen, whatever the
+clocks say, so reading one segment after the other gives the changes of each record in order.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from crdtsync.hub.connector import Result
 from crdtsync.hub.outbound.change_items import ChangeItems
 from crdtsync.hub.outbound.change_progress import Refusal
 from crdtsync.hub.outbound.change_reader import Step
-from crdtsync.hub.outbound.delivery import _spans
+from crdtsync.hub.outbound.delivery import spans_of
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.weights import LARGE_BYTES_MAX
 from crdtsync.hub.outbound.writer import Writer
@@ -58,7 +58,7 @@ class Sender:
         self._items = ChangeItems(route.mapper)
         self.failures = Failures(pipeline, route)
         self._writer = Writer(route.flow, self, worker)
-        self._spans = _spans(pipeline, route)
+        self._spans = spans_of(pipeline, route)
 
     def new_batch(self, *, forced: bool = False) -> Batch:
         """`forced`: an operator has asked for its steps."""

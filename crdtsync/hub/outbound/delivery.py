@@ -55,7 +55,7 @@ class Delivery:
         self._moving = False  # the mover has more to do
         self._size = min(flow.batch_size, max(1, int(flow.rate))) if flow.rate else flow.batch_size
         self._serving = False  # the last look at the operators' requests found some
-        self._spans = _spans(pipeline, route)
+        self._spans = spans_of(pipeline, route)
         # A new flow's first copy has no latency, however old its records are.
         self._first_started = 0 if has_position(pipeline.state, route) else time.time()
         self.delivered_until = 0.0  # every change that was stored before this time is delivered or a dead letter
@@ -239,7 +239,7 @@ class Delivery:
             stats.latency(name, "total", [now - changed_at for changed_at in times if changed_at >= first])
 
 
-def _spans(pipeline: Pipeline, route: Route) -> DeliverySpans | None:
+def spans_of(pipeline: Pipeline, route: Route) -> DeliverySpans | None:
     if pipeline.spans is None or route.flow.dry_run:
         return None
     from crdtsync.hub.tracing.outbound import DeliverySpans

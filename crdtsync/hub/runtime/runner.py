@@ -14,6 +14,7 @@ from crdtsync.hub import state
 from crdtsync.hub.config import load
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
+from crdtsync.hub.outbound.change_delivery import ChangeDelivery
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
@@ -196,8 +197,11 @@ class Hub:
             return [*merging.workers(pipeline), upkeep, Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline))]
         source = Source(pipeline, role)
         routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
-        deliveries = {route.flow.name: Delivery(pipeline, route, source) for route in routes}
+        deliveries = {
+            route.flow.name: Delivery(pipeline, route, source) for route in routes if route.flow.deliver == "state"
+        }
         workers = [*source.workers.values(), *(delivery.worker for delivery in deliveries.values())]
+        workers += [ChangeDelivery(pipeline, route).worker for route in routes if route.flow.deliver == "changes"]
         verifier = Verifier(pipeline, role, source, deliveries, self._budget)
         return [*workers, verifier.worker] if verifier.has_flows else workers
 
