@@ -59,6 +59,8 @@ GAPS = ROOT + "gaps/"  # + flow: why it has to be verified at once
 VERIFY_REQUESTS = ROOT + "verify/"  # + flow: the id of an operator's last request to verify it
 CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 have been converted
 TABLES = ROOT + "tables/"  # + digest of flow and resource: what the hub knows of a table that it follows
+IDS = ROOT + "ids/"  # + entity: the `Origins` of its keys, if it has local ids
+GENERATED = ROOT + "generated/"  # + digest of entity and link: whether the table generates its key
 LARGE = ROOT + "large/"  # + entity: it has had a large value
 
 # In both buckets: the large values of records in the first, and large events in the second.

@@ -10,6 +10,8 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.spec import Flow
 
+ROW_EXISTS = "The table has a row with this key, which the hub has not read yet."  # see `Write.only_new`
+
 
 def pair_table_name(system: str) -> str:
     return f"crdtsync_{system}_ids"
@@ -55,7 +57,7 @@ class Numbering(ABC):
         Returns the highest id that it has handed out before, or 0.  The ids in between are the hub's.
         """
 
-    def take(self, flow: Flow, count: int) -> list[int] | None:
+    def take(self, flow: Flow, count: int, above: int) -> list[int] | None:
         """Ids for new rows, which nobody else will get.  None if the database numbers a row only in `insert`."""
         return None
 
@@ -63,12 +65,18 @@ class Numbering(ABC):
         """Like `Connector.write`, for new rows whose `key_data` is empty.  Returns each id, or None with a refusal."""
         raise NotImplementedError
 
-    def watch(self, flow: Flow) -> None:  # noqa: B027
-        """For a database that `reuses_ids`: have it note from now on when it gives an id to a second row."""
+    # -- for a database that gives the id of a deleted row to a new one
 
-    def reuses_ids(self, flow: Flow) -> bool:
-        """Whether a new row may get the id of a deleted one."""
-        return False
+    def watch(self, flow: Flow) -> None:  # noqa: B027
+        """Have the database note the next two from now on.  The stream calls it at its start and after each gap."""
+
+    def highest_freed(self, flow: Flow) -> int:
+        """The highest id that a row has given up, and that the database may hand out again."""
+        return 0
+
+    def reuses(self, flow: Flow, ids: Sequence[int]) -> list[tuple[int, int]]:
+        """(id, version) for each time that the database has given one of these ids to another row."""
+        return []
 
 
 @runtime_checkable

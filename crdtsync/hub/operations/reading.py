@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
-from itertools import islice
 from types import NoneType
 from typing import Any, TypeVar
 
 from crdtsync.hub import jsontext, state
+from crdtsync.hub.pages import chunks as chunks
 from crdtsync.hub.pii import MASK, masked
 from crdtsync.hub.state import State
 
@@ -48,12 +48,6 @@ def instant(seconds: float | None) -> str | None:
     if seconds is None or not 0 < seconds < YEAR_10000:
         return None
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
-def chunks(items: Iterable[T], size: int = 200) -> Iterator[list[T]]:
-    remaining = iter(items)
-    while some := list(islice(remaining, size)):
-        yield some
 
 
 def record_keys(store: State, entity: str) -> Iterator[str]:

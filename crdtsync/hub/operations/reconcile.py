@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from crdtsync.errors import CrdtsyncError
 from crdtsync.hub import codec
-from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
+from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparison import Comparison, Mismatch, Vanished
@@ -95,7 +95,7 @@ class Reconciler:
     def _connected(self, side: Side, outcome: Outcome) -> Iterator[Connector]:
         """A failure of the system ends the block, and goes into the outcome."""
         try:
-            with closing(connector_with_state(self._config, side.flow.system, self._store)) as connector:
+            with closing(connect(self._config, side.flow.system, self._store)) as connector:
                 yield connector
         except NotImplementedError as error:
             outcome.row["skipped"] = str(error) or f"{side.flow.system} cannot list its records for this flow."

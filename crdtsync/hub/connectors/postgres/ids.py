@@ -1,0 +1,158 @@
+"""Sequences: takes local ids from them, and moves them past the keys that the hub inserts.
+
+`setval` can move a sequence back, if somebody takes numbers between reading and setting it.  So the hub takes the
+numbers in its way one by one, and jumps only across more than anybody could take in that moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from typing import Any, NamedTuple
+
+from crdtsync.hub.connector import Problem, Unavailable, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.numbering import Numbering
+from crdtsync.hub.connectors.postgres.database import Database, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.rows import version_at
+from crdtsync.hub.spec import Flow
+
+STEPS_MAX = 200_000  # take about 50 ms
+# The sequence that a column's default names, or that of its identity.
+SEQUENCES = """
+    SELECT attname, seqrelid::regclass::text, seqrelid::int8, seqstart, seqincrement, seqmax,
+        has_sequence_privilege(seqrelid, 'usage'), has_sequence_privilege(seqrelid, 'update')
+    FROM pg_attribute JOIN pg_sequence ON seqincrement > 0 AND seqrelid = coalesce(
+        (SELECT refobjid FROM pg_attrdef d JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = d.oid
+            JOIN pg_class s ON s.oid = refobjid AND refclassid = 'pg_class'::regclass AND s.relkind = 'S'
+            WHERE adrelid = attrelid AND adnum = attnum AND pg_get_expr(adbin, adrelid) LIKE 'nextval(%' LIMIT 1),
+        CASE WHEN attidentity != '' THEN pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass::oid END)
+    WHERE attrelid = to_regclass($1::text) AND (atthasdef OR attidentity != '') AND NOT attisdropped
+"""
+
+
+class Sequence(NamedTuple):
+    name: str  # in SQL
+    oid: int
+    start: int
+    step: int
+    maximum: int
+    may_take: bool
+    may_set: bool
+
+    @property
+    def advice(self) -> str:
+        return f"Run: GRANT USAGE, UPDATE ON SEQUENCE {self.name} TO the hub's role"
+
+    def last(self, db: Database) -> int:
+        """The last number that was handed out.  That of a sequence which was not used since it was set is unknown."""
+        last = db.one(f"SELECT pg_sequence_last_value({self.oid})")
+        return self.start - self.step if last is None else int(last)
+
+    def is_near(self, db: Database, number: int) -> bool:
+        """Whether it can get there without a jump."""
+        return number - self.last(db) <= 10 * STEPS_MAX * self.step
+
+    def take(self, db: Database, count: int) -> list[int]:
+        return [number for (number,) in db.query(f"SELECT nextval({self.oid}) FROM generate_series(1, {count})")]
+
+    def advance(self, db: Database, past: int) -> int:
+        """Make its next number higher than `past`, if it has such numbers.
+
+        Returns the highest number that somebody else may have got.
+        """
+        last = self.last(db)
+        if last >= past or past + self.step > self.maximum:
+            return max(last, past)
+        (present,) = self.take(db, 1)
+        foreign = present - self.step
+        if self.may_set and past - present > 2 * STEPS_MAX * self.step:
+            present, foreign = self._jump(db, present, past, foreign)
+        while (steps := min((past - present) // self.step, STEPS_MAX)) > 0:
+            taken = f"(SELECT nextval({self.oid}) FROM generate_series(1, {steps})) taken (number)"
+            highest = int(db.one(f"SELECT max(number) FROM {taken}"))
+            foreign = foreign if highest == present + steps * self.step else highest
+            present = highest
+        return foreign
+
+    def _jump(self, db: Database, present: int, past: int, foreign: int) -> tuple[int, int]:
+        """Returns the new values of `present` and `foreign`."""
+        target = present + (past - present) // self.step * self.step
+        is_far = f"pg_sequence_last_value({self.oid}) < {target - STEPS_MAX * self.step}"
+        rows = db.query(f"SELECT pg_sequence_last_value({self.oid}), setval({self.oid}, {target}) WHERE {is_far}")
+        if not rows:
+            return present, foreign
+        return target, foreign if rows[0][0] == present else int(rows[0][0])
+
+
+def sequences_of(db: Database, resource: str) -> dict[str, Sequence]:
+    """By column, the rising sequences that number a table's rows."""
+    rows = db.prepared("crdtsync_sequences", SEQUENCES, table_name(resource))
+    return {column: Sequence(*rest) for column, *rest in rows}
+
+
+def advance_sequences(db: Database, resource: str, writes: Collection[Write]) -> None:
+    """Keep the application from getting the numbers that the hub is about to write.  `check` warns where it cannot."""
+    for column, sequence in sequences_of(db, resource).items() if writes else ():
+        values = (str(write.key_data.get(column, write.data.get(column))) for write in writes)
+        numbers = (int(value) for value in values if value.isascii() and value.isdigit() and len(value) < 20)
+        past = max((number for number in numbers if number + sequence.step <= sequence.maximum), default=None)
+        if past is not None and sequence.may_take and (sequence.may_set or sequence.is_near(db, past)):
+            sequence.advance(db, past)
+
+
+def sequence_problems(db: Database, flow: Flow) -> Iterator[Problem]:
+    """Of a table that the hub writes."""
+    for column, sequence in sequences_of(db, flow.resource).items():
+        if not (sequence.may_take and sequence.may_set):
+            danger = (
+                f"The hub may not set the sequence of {flow.resource}.{column}, so an INSERT can get a used number."
+            )
+            yield Problem(f"{danger} {sequence.advice}", flow, "resource", warning=True)
+
+
+class PostgresNumbering(Numbering):
+    def __init__(self, db: Database, offset_for: Callable[[Flow], int | None]) -> None:
+        """`offset_for` gives what the versions of a flow's table add to LSNs."""
+        self._db, self._offset_for = db, offset_for
+
+    def table(self, resource: str) -> str:
+        return table_name(resource)
+
+    def query(self, statement: str) -> list[Any]:
+        with unavailable_on_error():
+            return self._db.query(statement)
+
+    def has_table(self, resource: str) -> bool:
+        with unavailable_on_error():
+            return self._db.oid_of(resource) is not None
+
+    def version(self, flow: Flow) -> int:
+        with unavailable_on_error():
+            lsn = self._db.one("SELECT pg_current_wal_insert_lsn() - '0/0'")
+            return version_at(int(lsn), self._offset_for(flow) or 0)
+
+    def reserve(self, flow: Flow, highest: int) -> int:
+        with unavailable_on_error():
+            sequence = self._sequence(flow)
+            if not (sequence.may_set or sequence.is_near(self._db, highest)):
+                return highest
+            return max(sequence.advance(self._db, highest), 0)
+
+    def take(self, flow: Flow, count: int, above: int) -> list[int]:
+        with unavailable_on_error():
+            sequence = self._sequence(flow)
+            ids = sequence.take(self._db, count)
+            if min(ids) <= above:  # it lags behind the table
+                sequence.advance(self._db, above)
+                ids = sequence.take(self._db, count)
+        if min(ids) <= above:
+            raise Unavailable(f"{flow.resource} has an id beyond the end of {sequence.name}. Raise its MAXVALUE.")
+        return ids
+
+    def _sequence(self, flow: Flow) -> Sequence:
+        sequence = sequences_of(self._db, flow.resource).get(sql.key_columns(flow)[0])
+        if sequence is None:
+            raise Unavailable(f"Local ids need a rising sequence for the key of {flow.resource}. Give it one.")
+        if not sequence.may_take:
+            raise Unavailable(f"The hub may not take ids for {flow.resource}. {sequence.advice}")
+        return sequence

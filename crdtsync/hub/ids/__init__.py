@@ -1,0 +1,18 @@
+"""Local ids: each database generates its own key for a record.  See docs/guide/hub-ids.md.
+
+The stages of the hub see only the hub's keys.  A wrapper around a database's connector translates what is read, and
+what is written.  A row's key follows from its system and its id, unless the database's *pair table* gives it another.
+So reading needs no write, and a crash can lose nothing: a pair is committed with the row that the hub inserts.  Nothing
+is cached, so neither a rollback nor a restore can leave a wrong pair in memory.
+
+| module       | holds                                                                |
+|--------------|----------------------------------------------------------------------|
+| `keys`       | how a key is spelled                                                 |
+| `origins`    | what the hub's state says of an entity: whose ids are its plain keys |
+| `pairs`      | the pair table, and its SQL                                          |
+| `tables`     | one database's tables with local ids, and how they are set up        |
+| `matching`   | pairs existing rows by a natural key                                 |
+| `reading`    | translates events                                                    |
+| `writing`    | translates writes, and gives ids to new rows                         |
+| `translator` | the wrapper                                                          |
+"""

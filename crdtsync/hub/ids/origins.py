@@ -1,0 +1,70 @@
+"""What the hub's state says about an entity with local ids.  It is set once, so the order of the flows may change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from crdtsync.errors import ConfigError
+from crdtsync.hub import state
+from crdtsync.hub.config.ids import IdColumns
+from crdtsync.hub.ids.keys import as_id
+from crdtsync.hub.pages import chunks
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.state import State
+
+PAGE = 1000
+
+
+class Origins(NamedTuple):
+    first: str  # the system whose ids are the plain keys
+    shared: list[str]  # the systems that had the records before, under shared keys
+
+
+def origins_of(config: HubConfig, store: State, entity: str) -> Origins:
+    if (stored := store.rows.get(state.IDS + entity)) is not None:
+        return Origins(*stored)
+    readers = [flow.system for flow in config.flows if flow.entity == entity and flow.inbound]
+    before = store.rows.get(state.CONFIG, {"flows": []})["flows"] if _has_records(store, entity) else []
+    shared = list(dict.fromkeys(flow["system"] for flow in before if flow["entity"] == entity))
+    return Origins(next(iter([name for name in readers if name in shared] or readers), ""), shared)
+
+
+def _has_records(store: State, entity: str) -> bool:
+    return next(iter(store.bucket.keys(state.merged_prefix(entity))), None) is not None
+
+
+def store_origins(config: HubConfig, store: State) -> None:
+    """Call it before the file is published.  Raises ConfigError for an entity that has had local ids."""
+    for name, entity in config.entities.items():
+        is_stored = store.rows.get(state.IDS + name) is not None
+        if entity.ids == "local" and not is_stored:
+            store.rows.put(state.IDS + name, list(origins_of(config, store, name)))
+        elif entity.ids != "local" and is_stored and _has_records(store, name):
+            raise ConfigError(
+                f"{config.where('entities', name, 'ids')}: {name} has had local ids, so rows with the same id can be "
+                'different records. Keep ids = "local".'
+            )
+
+
+def shared_ids(store: State, table: IdColumns) -> Iterator[list[int]]:
+    """Pages of the ids that a table had in common with the hub, while its entity had shared keys."""
+    entity, prefix = table.flow.entity, state.merged_prefix(table.flow.entity)
+    link = state.link_prefix(entity, table.flow.link)
+    for names in chunks(store.bucket.keys(prefix), PAGE):
+        keys = [key for name in names if as_id(key := name.removeprefix(prefix)) is not None]
+        if table.is_read:
+            work = Work(store)
+            keys = [record.key for record in work.records(entity, keys) if work.link(record, link).exists]
+        yield list(map(int, keys))
+
+
+def highest_id(store: State, entity: str) -> int:
+    """The highest id that the first system is known to have.  A first copy keeps the ids up to it."""
+    return int(store.rows.get(f"{state.IDS}{entity}/highest", 0))
+
+
+def note_highest_id(store: State, entity: str, id: int) -> None:
+    if id > highest_id(store, entity):
+        store.rows.put(f"{state.IDS}{entity}/highest", id)

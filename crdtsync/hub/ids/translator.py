@@ -1,0 +1,158 @@
+"""The wrapper around a database's connector.  To the hub, the database then has the hub's keys."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from typing import Any
+
+from crdtsync.hub.catalogue import Catalogue
+from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.config.ids import holds_rows, id_columns
+from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.ids import origins
+from crdtsync.hub.ids.keys import as_id
+from crdtsync.hub.ids.reading import Reader
+from crdtsync.hub.ids.tables import Tables
+from crdtsync.hub.ids.writing import Writer
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.state import State
+
+
+def connect(
+    config: HubConfig, system: str, store: State, has_record: Callable[[Flow, str], bool] | None = None
+) -> Connector:
+    """A new instance of a system's connector, which reads and writes records under the hub's keys."""
+    connector = connector_with_state(config, system, store)
+    if has_record is not None:
+        connector.has_record = has_record
+    return Translator(config, store, connector) if id_columns(config, system) else connector
+
+
+class Translator(Connector):
+    marks_own_writes = True
+    scans_cheaply = True
+
+    def __init__(self, config: HubConfig, store: State, inner: Connector) -> None:
+        super().__init__(inner.system, inner.flows, inner.folder)
+        self._config, self._store, self._inner = config, store, inner
+        self._tables = Tables(config, store, inner)
+        self._reader = Reader(self._tables)
+        self._in_transaction = self._is_locked = False
+        self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
+        self.__dict__["has_json_null"] = inner.has_json_null
+
+    def can(self, method: str) -> bool:
+        return self._inner.can(method)
+
+    def lists_records(self, flow: Flow) -> bool:
+        return self._inner.lists_records(flow)
+
+    def proves_absence(self, flow: Flow) -> bool:
+        return self._inner.proves_absence(flow)
+
+    def data_epoch(self, flow: Flow) -> str:
+        return self._inner.data_epoch(flow)
+
+    def catalogue(self) -> Catalogue:
+        return self._inner.catalogue()
+
+    def close(self) -> None:
+        self._inner.close()
+
+    def _translates(self, flow: Flow) -> bool:
+        return flow.resource in self._tables.columns and holds_rows(self._config, flow)
+
+    # -- reading
+
+    def stream(self, position: Any) -> Iterator[Page]:
+        is_first = True
+        with closing(page for page in self._inner.stream(position)) as pages:
+            for page in pages:
+                if is_first or page.gaps or page.blocked is not None:
+                    self._watch()
+                is_first = False
+                if page.events:
+                    page = dataclasses.replace(page, events=self._reader.logged(page.events))
+                    self._note_highest_ids(page.events)
+                yield page
+
+    def _watch(self) -> None:
+        """A table that is missing holds up only its own flows."""
+        for entity, table in self._tables.local.items():
+            if table.is_read and self._tables.db.has_table(table.flow.resource):
+                self._tables.note_highest_id(entity)
+                if entity in self._tables.generated:
+                    self._tables.db.watch(table.flow)
+
+    def _note_highest_ids(self, events: Sequence[Event]) -> None:
+        highest: dict[str, int] = {}
+        for event in events:
+            table = self._tables.columns.get(event.resource)
+            if table is not None and table.id and not event.own and (id := as_id(event.data.get(table.id))):
+                highest[table.flow.entity] = max(id, highest.get(table.flow.entity, 0))
+        for entity, id in highest.items():
+            origins.note_highest_id(self._store, entity, id)
+
+    def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
+        with closing(page for page in self._inner.scan(flow, position)) as pages:
+            for page in pages:
+                yield dataclasses.replace(page, events=self._present(flow, page.events))
+
+    def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
+        found = self._inner.read_range(flow, after, until, known)
+        return dataclasses.replace(found, events=found.events and self._present(flow, found.events))
+
+    def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
+        return self._present(flow, self._inner.fetch(flow, refs))
+
+    def _present(self, flow: Flow, events: list[Event]) -> list[Event]:
+        return self._reader.present(events) if self._translates(flow) else events
+
+    # -- writing
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        self._unusable = {}
+        for entity, table in self._tables.local.items():
+            try:
+                self._tables.pairs(entity)
+                if table.is_written:
+                    self._tables.reserve(entity)
+            except Unavailable as error:
+                self._unusable[entity] = error
+        try:
+            with self._inner.transaction():
+                self._in_transaction = True
+                yield
+        finally:
+            self._in_transaction = self._is_locked = False
+
+    def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        if not (writes and self._translates(flow)):
+            return self._inner.write(flow, writes)
+        if not self._in_transaction:
+            return self._write_alone(flow, writes)
+        table = self._tables.columns[flow.resource]
+        for entity in (flow.entity, *table.references.values()):
+            if entity in self._unusable:
+                raise self._unusable[entity]
+        if not self._is_locked and self._tables.pairs(flow.entity) is not None:
+            self._tables.pair_table.lock()
+            self._is_locked = True
+        results = Writer(self._inner, self._tables, flow).write(writes)
+        events = iter(self._reader.present([result.event for result in results if result.event is not None]))
+        return [
+            result if result.event is None else dataclasses.replace(result, event=next(events)) for result in results
+        ]
+
+    def _write_alone(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        try:
+            with self.transaction():
+                return self.write(flow, writes)
+        except TransactionRefused as error:
+            if len(writes) == 1:
+                return [Result("rejected", error.reason, curable=error.curable)]
+        half = len(writes) // 2
+        return self._write_alone(flow, writes[:half]) + self._write_alone(flow, writes[half:])
