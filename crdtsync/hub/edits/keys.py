@@ -16,6 +16,7 @@ from crdtsync.hub.edits.overlaps import Overlaps, has_survived, is_news, likelie
 from crdtsync.hub.links.edit import EXISTS, Version
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.pages import Arrival, Invalid, Reading
+from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
@@ -212,7 +213,8 @@ class KeyReader:
             return self._placed(work, [record_key]) if is_same_row else self._at(work, reading, key)
         rest = self._overlaps.rest(work, work.record(self._entity, record_key), reading)
         is_placed = Places(work, route).is_moving(record_key)
-        can_rename = work.entity(self._entity).layout.renames and not route.flow.dry_run
+        is_disputed = work.record(self._entity, record_key).merged.open_conflict(WHOLE_RECORD)  # only this row leaves
+        can_rename = work.entity(self._entity).layout.renames and not (route.flow.dry_run or is_disputed)
         if is_placed and (record_key == key or arrival.event.own or not can_rename):
             return self._changes.relocate(work, arrival, record_key, key)
         if not can_rename or (rest is not None and not rest.is_newcomer) or self._is_overtaken(work, key, arrival):

@@ -2,7 +2,7 @@
 
 A conflict is a dict: id, entity, key, field, kind, policy, sides, value, winner, time, correlation, priority, deadline,
 level, status, closed, by, reason.  Its kind is `concurrent` (the policy decided), `manual`, `review` (beyond
-`review_above`), `negative` (a ledger below `min`) or `error` (the policy failed).
+`review_above`), `negative` (a ledger below `min`), `error` (the policy failed) or `creation` (see `creations.py`).
 """
 
 from __future__ import annotations
@@ -74,6 +74,12 @@ class Conflicts:
             record.rows[state.CLOSED_CONFLICTS + row["id"]] = row | outcome
         if record.merged.open_conflict(name):
             record.merged.conflicts[name].kind, record.merged_changed = "", True
+
+    def refuse(self, record: Record, name: str, reason: str) -> None:
+        """Leave the field's conflict open, and say why."""
+        if row := self._open_row(record, name):
+            record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"reason": reason}
+            record.touch(())
 
     def negative_level(self, record: Record, name: str) -> int | None:
         """The level of a ledger that is below its `min`, as of its last merge."""

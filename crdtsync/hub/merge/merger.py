@@ -12,11 +12,12 @@ from crdtsync.hub.mapping.validation import threshold
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
+from crdtsync.hub.merge.creations import Creations
 from crdtsync.hub.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain
 from crdtsync.hub.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable
-from crdtsync.hub.records.merged import Decision, Winner, is_parking_key
+from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import POLICIES, STORE
@@ -44,6 +45,7 @@ class Merger:
         self._policies = Policies(specs)
         self._service_edits = ServiceEdits(fields, self._policies)
         self._ledgers = Ledgers(fields, routes, conflicts)
+        self._creations = Creations(routes, conflicts)
         self._limits = {
             name: threshold(spec.review_above) for name, spec in specs.items() if spec.review_above is not None
         }
@@ -73,11 +75,14 @@ class Merger:
         if stored != before:
             stored = comparable(stored, before)
             self._service_edits.note(record, editors, stored)
-        self._note_remote_edits(record)
-        if record.edited is None or EXISTS in record.edited:
-            self._merge_existence(record, editors)
+        survivor = self._creations.review(work, record, has_remote_edits=self._note_remote_edits(record))
+        if survivor is not None:
+            self._keep_row(work, record, survivor, 0)
+        if merged.open_conflict(WHOLE_RECORD):
+            self._hold(work, record, editors)
+        else:
+            self._merge_edits(record, editors)
         if merged.exists:
-            self._merge_fields(record, editors, record.edited if existed else None)
             for name in self.fields.ledgers:
                 counts = candidates_of(merged, editors, name)
                 levels += self._ledgers.merge(work, record, name, counts, stored.get(name, UNKNOWN))
@@ -95,6 +100,26 @@ class Merger:
             records.changes += publish(record, earlier if existed else None, levels)
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
+
+    def _merge_edits(self, record: Record, editors: list[Editor]) -> None:
+        existed = record.merged.exists
+        if record.edited is None or EXISTS in record.edited:
+            self._merge_existence(record, editors)
+        if record.merged.exists:
+            self._merge_fields(record, editors, record.edited if existed else None)
+
+    def _hold(self, work: Work, record: Record, editors: list[Editor]) -> None:
+        """While two rows claim a record, it stays as it is.  A new one starts from the older row."""
+        if not record.merged.exists:
+            first = self._creations.first(work, record)
+            self._merge_edits(record, [editor for editor in editors if editor.link == first])
+
+    def _keep_row(self, work: Work, record: Record, values: dict[str, Any], at: float) -> None:
+        """Make the record one system's row, in place of all edits so far."""
+        at = self.overrule(work, record, EXISTS, True, at)
+        for name, value in values.items():
+            self.overrule(work, record, name, value, at)
+        record.touch(None)
 
     def _merge_withdrawal(self, record: Record) -> bool:
         """A row that has left its flow's filter withdraws the record, unless another still matches a `where`.
@@ -125,13 +150,16 @@ class Merger:
             editors.append(Editor(link.system, link.name, edits))
         return [*editors, Editor(STORE, STORE, record.merged.store_edits)]
 
-    def _note_remote_edits(self, record: Record) -> None:
-        """Have all fields merged if another node has marked a link as edited."""
+    def _note_remote_edits(self, record: Record) -> bool:
+        """Have all fields merged if another node has marked a link as edited.  Returns whether one has."""
+        found = False
         for route in self._routes:
             link, inputs = record.links[route.link_prefix], record.merged.inputs
             if link.unmerged and link.unmerged != inputs.get(route.flow.link):
                 inputs[route.flow.link], record.merged_changed, record.edited = link.unmerged, True, None
                 record.cause.traces = [*link.traces, *record.cause.traces]
+                found = True
+        return found
 
     def _merge_existence(self, record: Record, editors: list[Editor]) -> None:
         merged, candidates = record.merged, candidates_of(record.merged, editors, EXISTS)
@@ -235,7 +263,14 @@ class Merger:
 
     def resolve(self, work: Work, record: Record, name: str, value: Any, by: str, reason: str) -> None:
         """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
-        record.cause.time = self.overrule(work, record, name, value, time.time())
+        if name != WHOLE_RECORD:
+            record.cause.time = self.overrule(work, record, name, value, time.time())
+        elif (values := self._creations.chosen(work, record, value)) is not None:
+            record.cause.time = time.time()
+            self._keep_row(work, record, values, record.cause.time)
+        else:
+            self._conflicts.refuse(record, name, f"The resolution by {by} was refused: choose one of the sides.")
+            return
         record.cause.system = RESOLUTION
         self._conflicts.close(record, name, "resolved", value, by=by, reason=reason)
 

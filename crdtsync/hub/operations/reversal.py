@@ -221,7 +221,7 @@ class Reversal:
     def _present_obstacle(self, name: str, field: _FieldChange, unlogged: bool) -> str:
         merged = self._merged
         if merged.held(name):
-            return f"conflict {merged.conflicts[name].id} is open"
+            return f"conflict {merged.holding(name)} is open"
         if unlogged and merged.values.get(name) != field.new:
             return "edited since"
         return FOUND if field.old is None and merged.time_of(name) == INITIAL else ""

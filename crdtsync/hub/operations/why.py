@@ -81,7 +81,7 @@ def _source(merged: Merged, name: str) -> tuple[str, float | None]:
 
 def _waiting(store: State, merged: Merged, name: str) -> set[str]:
     """The systems between whose edits a person has to decide."""
-    conflict = store.rows.get(state.OPEN_CONFLICTS + merged.conflicts[name].id) if merged.held(name) else None
+    conflict = store.rows.get(state.OPEN_CONFLICTS + merged.holding(name)) if merged.held(name) else None
     return {side["system"] for side in conflict["sides"]} if conflict else set()
 
 

@@ -16,7 +16,8 @@ from crdtsync.hub.links.edit import NEVER, Edit, Time
 from crdtsync.hub.tracing.context import TraceMark
 
 VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
-HOLDING = ("manual", "review", "error")  # kinds of open conflict that freeze a field
+HOLDING = ("manual", "review", "error", "creation")  # kinds of open conflict that freeze a field
+WHOLE_RECORD = "*"  # in place of a field, for a conflict about all of them
 PARKING = "~moving-"  # starts the key of a parked record; see `merge/renaming.py`
 
 
@@ -110,7 +111,13 @@ class Merged(Published):
 
     def held(self, name: str) -> bool:
         """Whether a field waits for a person.  Two-way systems keep their own values meanwhile."""
-        return self.open_conflict(name) in HOLDING
+        return bool(self.conflicts and self.holding(name))
+
+    def holding(self, name: str) -> str:
+        """The id of the conflict that a field waits for, or ""."""
+        return next(
+            (self.conflicts[each].id for each in (WHOLE_RECORD, name) if self.open_conflict(each) in HOLDING), ""
+        )
 
     def time_of(self, name: str) -> Time:
         """Of the edit that a field has its value from."""

@@ -75,6 +75,7 @@ class Record(Struct):
     to_merge: bool = False
     to_settle: bool = False  # if it can be, even though it has not changed
     edited: set[str] | None = msgspec.field(default_factory=set)  # the fields to merge; None for all
+    inserted: set[str] = msgspec.field(default_factory=set)  # the links whose systems have just inserted its row
     cause: Cause = msgspec.field(default_factory=Cause)
     # Set by the merge stage.
     merged_changed: bool = False

@@ -1,0 +1,174 @@
+"""Two databases have each given a generated key to a new row, before either had the other's.
+
+If the rows differ, that is a conflict of the kind `creation` about the whole record.  The record keeps the values that
+it has, and no database is updated.  The conflict ends when a person chooses a row, or when one of the rows is deleted
+or gets another key.  Such a deletion is not passed on, since it is not about the other row.
+
+Rows that a backfill has found in both databases are one record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from crdtsync.hub import state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.links.edit import EXISTS, NEVER, Edit, fields_of
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.merge.conflicts import Conflicts
+from crdtsync.hub.merge.policies import Candidate
+from crdtsync.hub.pii import masked
+from crdtsync.hub.records.generated_keys import has_generated_key
+from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import Field
+from crdtsync.hub.units import Seconds
+
+KIND = "creation"
+URGENT = Field(merge="manual", deadline=Seconds(0))  # it is overdue at once, since rows that refer to it are in doubt
+SHOWN_MAX = 500  # characters of a row
+REASON = (
+    "Two databases have generated this key for different rows. To keep both, give one of them another id, or insert it "
+    'again and delete the old one. Choosing a side overwrites the other row. ids = "local" prevents such conflicts.'
+)
+
+
+class Creator(NamedTuple):
+    """A system that has created or deleted the record by itself."""
+
+    route: Route
+    link: Link
+    edit: Edit
+
+    @property
+    def name(self) -> str:
+        return self.route.flow.link
+
+
+class Creations:
+    """Of one entity."""
+
+    def __init__(self, routes: Sequence[Route], conflicts: Conflicts) -> None:
+        """`routes` are those that read its records."""
+        self._routes, self._conflicts = routes, conflicts
+        self._matter = len(routes) > 1 and any(route.two_way for route in routes)
+
+    def review(self, work: Work, record: Record, *, has_remote_edits: bool) -> dict[str, Any] | None:
+        """Open, update or close the conflict.  Returns the values that the record must get in spite of its edits."""
+        is_open = bool(record.merged.open_conflict(WHOLE_RECORD))
+        is_news = has_remote_edits or record.inserted or EXISTS in (record.edited or ())
+        if not (is_open or (self._matter and is_news)):
+            return None
+        creators = self._creators(work, record)
+        if len(creators) < 2 and not is_open:
+            return None
+        rows = [each for each in creators if self._has_its_own_row(record, each)]
+        if len(rows) > 1:
+            if is_open or self._collide(work, record, rows):
+                self._open(record, rows)
+            return None
+        if is_open:
+            self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="One of the rows has gone.")
+        if rows and (is_open or self._was_deleted_unseen(work, record, rows[0], creators)):
+            return _values(rows[0])
+        return None
+
+    def first(self, work: Work, record: Record) -> str:
+        """The link whose row is the older."""
+        return next(each.name for each in self._creators(work, record) if self._has_its_own_row(record, each))
+
+    def chosen(self, work: Work, record: Record, value: Any) -> dict[str, Any] | None:
+        """The values of the row that a side of the conflict shows.  None if there is no such side."""
+        rows = (each for each in self._creators(work, record) if self._has_its_own_row(record, each))
+        return next((_values(each) for each in rows if str(value).startswith(_heading(each))), None)
+
+    def _creators(self, work: Work, record: Record) -> list[Creator]:
+        """The earliest first."""
+        links = [(route, work.link(record, route.link_prefix)) for route in self._routes]
+        found = [Creator(route, link, link.edits[EXISTS]) for route, link in links if EXISTS in link.edits]
+        return sorted(found, key=lambda each: each.edit.time)
+
+    def _has_its_own_row(self, record: Record, creator: Creator) -> bool:
+        if not (creator.edit.value and creator.link.known.get(EXISTS)):
+            return False
+        is_open = bool(record.merged.open_conflict(WHOLE_RECORD))
+        if is_open and not _has_received(creator, creator.edit.time):
+            return True
+        return creator.edit.time > record.merged.deleted_at or creator.name in record.inserted
+
+    def _collide(self, work: Work, record: Record, rows: list[Creator]) -> bool:
+        earlier, later = rows[0], rows[-1]
+        mark = record.merged.conflicts.get(WHOLE_RECORD)
+        if mark is not None and mark.since is not None and later.edit.time <= mark.since:
+            return False
+        if not any(each.route.two_way for each in rows) or not any(self._is_new(work, record, each) for each in rows):
+            return False
+        if not any(has_generated_key(work.state, each.route.flow) for each in rows):
+            return False
+        if not record.inserted and (_has_received(later, earlier.edit.time) or _has_received(earlier, later.edit.time)):
+            return False
+        if any(_differ(one, other) for one in rows for other in rows):
+            return True
+        record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
+        record.merged_changed = True
+        return False
+
+    def _is_new(self, work: Work, record: Record, creator: Creator) -> bool:
+        """Whether the row was inserted while the hub followed its table.  An update can show an old row first."""
+        if creator.name in record.inserted:
+            return True
+        finished = work.state.rows.get(state.BACKFILLS + creator.route.flow.name, {}).get("finished")
+        return creator.route.flow.backfill and finished is not None and bool(creator.edit.time > finished)
+
+    def _was_deleted_unseen(self, work: Work, record: Record, row: Creator, creators: list[Creator]) -> bool:
+        """Whether the last deletion is that of another row, which had the key at the same time."""
+        deleters = [each for each in creators if not each.edit.value and each.edit.time >= row.edit.time]
+        if row.name in record.inserted:
+            is_unseen = bool(deleters) or record.merged.deleted_at >= row.edit.time
+        else:
+            is_unseen = bool(deleters) and all(
+                each.name in record.inserted and not _has_received(each, row.edit.time) for each in deleters
+            )
+        return is_unseen and row.route.two_way and has_generated_key(work.state, row.route.flow)
+
+    def _open(self, record: Record, rows: list[Creator]) -> None:
+        systems = [each.route.flow.system for each in rows]
+        sides = [
+            Candidate(
+                system if systems.count(system) == 1 else each.name,
+                each.name,
+                each.edit.time,
+                _shown(each),
+                None,
+                NEVER,
+            )
+            for system, each in zip(systems, rows, strict=True)
+        ]
+        self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON)
+        record.merged.conflicts[WHOLE_RECORD].since = rows[-1].edit.time
+
+
+def _has_received(creator: Creator, time: float) -> bool:
+    """Whether the system has got a value from the hub that is as recent as an edit."""
+    return any(written.seen >= time for written in creator.link.written.values())
+
+
+def _values(creator: Creator) -> dict[str, Any]:
+    ledgers = creator.route.mapper.fields.ledgers
+    return {name: value for name, value in fields_of(creator.link.known).items() if name not in ledgers}
+
+
+def _differ(one: Creator, other: Creator) -> bool:
+    theirs = _values(other)
+    return any(theirs.get(name, value) != value for name, value in _values(one).items())
+
+
+def _heading(creator: Creator) -> str:
+    return f"The row in {creator.name}: "
+
+
+def _shown(creator: Creator) -> str:
+    values = ", ".join(f"{name} = {value}" for name, value in masked(_values(creator)).items())
+    return _heading(creator) + values[:SHOWN_MAX]
