@@ -97,7 +97,9 @@ class Merger:
             merged.mirrored, record.merged_changed = None, True
         if merged.values != before or merged.exists != existed or levels or has_turned:
             earlier = Earlier(before, () if merged.exists else self._overwritable(record, winners))
-            records.changes += publish(record, earlier if existed else None, levels)
+            for change in publish(record, earlier if existed else None, levels):
+                change.was_withdrawn = merged.withdrawn != has_turned
+                records.changes.append(change)
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
 

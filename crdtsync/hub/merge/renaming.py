@@ -138,18 +138,19 @@ class Renamer:
             merged.version, merged.exists, merged.moved = 0, False, former
         else:
             merged.version, merged.exists, merged.moved = version, True, None
-            self._log(work, target.key, version, "rename", arrival, former)
+            self._log(work, target.key, merged, "rename", arrival, former)
         if not (is_parking_key(record.key) or is_parking_key(target.key)):
-            self._log(work, record.key, version, "vacate", arrival, Moved(target.key, version))
+            self._log(work, record.key, merged, "vacate", arrival, Moved(target.key, version))
         record.merged = Merged(version, arrival.time, arrival.correlation, deleted_at=arrival.time)
         record.merged.winners, record.merged.moved = {EXISTS: Winner(system, arrival.time)}, Moved(target.key, version)
         target.merged, record.merged_changed, target.merged_changed = merged, True, True
         if self._fields.ledgers:
             note_departure(work, self._entity, record.key, Departure(version, arrival.time, target.key))
 
-    def _log(self, work: Work, key: str, version: int, kind: ChangeKind, arrival: Arrival, other: Moved) -> None:
+    def _log(self, work: Work, key: str, moved: Merged, kind: ChangeKind, arrival: Arrival, other: Moved) -> None:
         system, transaction = self._source.flow.system, arrival.event.transaction
-        change = Change(key, version, kind, arrival.time, system, transaction, arrival.correlation, {}, {})
+        change = Change(key, moved.version, kind, arrival.time, system, transaction, arrival.correlation, {}, {})
+        change.values, change.was_withdrawn = dict(moved.values) if kind == "rename" else None, moved.withdrawn
         work.entity(self._entity).changes.append(replace(change, other_key=other.key, other_version=other.version))
 
     def _move_map(self, work: Work, record: Record, target: Record) -> None:
