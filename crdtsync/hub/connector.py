@@ -211,6 +211,7 @@ class Write:
     forced: bool = False  # a repair of a target that is only written: apply it whatever version the target has
     previous: dict[str, Any] | None = None  # the key that the row has now, in the shape of `key_data`
     transition: Transition | None = None  # then `data` is the record just after that change, and the order matters
+    only_new: bool = False  # if a row has the key, change nothing and answer `stale`, without an event
 
 
 @dataclass(slots=True)

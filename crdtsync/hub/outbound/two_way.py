@@ -18,6 +18,7 @@ from crdtsync.hub.outbound.items import item_for_intent
 from crdtsync.hub.outbound.settled import SettledWrites
 from crdtsync.hub.pages import Invalid, Item, Plan
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.generated_keys import guards_creations
 from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
@@ -53,6 +54,7 @@ class TwoWay:
                 if item := self._item(record, link, intent):
                     plan.items.append(item)
             self._spell(work, plan.items)
+            self._guard_creations(work, plan.items)
             self._pipeline.in_flight[self._route.link_prefix] = plan.items
         return plan
 
@@ -65,6 +67,13 @@ class TwoWay:
         for item in items if spellings.any else ():
             if not (item.error or (item.intent and item.intent.creates)):
                 item.write.key_data = self._mapper.key_data(spellings.of(item.write.key))
+
+    def _guard_creations(self, work: Work, items: list[Item]) -> None:
+        """The system may have generated the same key for a row whose event is still on its way."""
+        creations = [item.write for item in items if item.intent and item.intent.creates]
+        if creations and self._route.exact and guards_creations(work.state, self._route.reading.flow):
+            for write in creations:
+                write.only_new = True
 
     def _consider(self, plan: Plan, record: Record, link: Link, force: bool, earlier: Plan | None) -> Intent | None:
         """The write that a record needs, if any.  Reads that have to come first are added to `plan`."""

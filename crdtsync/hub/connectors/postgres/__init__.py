@@ -24,6 +24,7 @@
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |
 | `renames`     | changes keys in place                                     |
+| `ids`         | takes ids from sequences, and advances them               |
 | `services`    | how managed services change a setting                     |
 | `checks`      | `crdtsync hub check`                                      |
 """
@@ -43,6 +44,7 @@ from crdtsync.hub.connectors.postgres import checks
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.epoch import Epochs
+from crdtsync.hub.connectors.postgres.ids import PostgresNumbering
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
 from crdtsync.hub.connectors.postgres.position import Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
@@ -106,6 +108,9 @@ class Postgres(Connector):
 
     def catalogue(self) -> PostgresCatalogue:
         return PostgresCatalogue(self.db)
+
+    def numbering(self) -> PostgresNumbering:
+        return PostgresNumbering(self.db, self._offset_for)
 
     def data_epoch(self, flow: Flow) -> str:
         with unavailable_on_error():

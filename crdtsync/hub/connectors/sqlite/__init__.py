@@ -12,6 +12,7 @@
 | `scanning.py`     | scans, and checksums of ranges                                      |
 | `writer.py`       | upserts                                                             |
 | `renames.py`      | changes keys in place                                               |
+| `ids.py`          | local ids, and the ids that SQLite hands out again                  |
 | `write_stamps.py` | the epoch of a file that is only written                            |
 """
 
@@ -30,6 +31,7 @@ from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.follower import Follower
+from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.connectors.sqlite.renames import Renamer
 from crdtsync.hub.connectors.sqlite.scanning import Scanner
 from crdtsync.hub.connectors.sqlite.settings import Settings
@@ -68,6 +70,9 @@ class SQLite(Connector):
 
     def catalogue(self) -> SQLiteCatalogue:
         return SQLiteCatalogue(self._database)
+
+    def numbering(self) -> SQLiteNumbering:
+        return SQLiteNumbering(self._database, self.system.name)
 
     def data_epoch(self, flow: Flow) -> str:
         expected = self._stamps.committed()
