@@ -160,7 +160,7 @@ class RecordReader:
         if baseline:
             self._assume_totals(record, link, snapshot)
         if event.own:
-            echoed = self._observe_echo(link, snapshot, arrival)
+            echoed = self._observe_echo(record, link, snapshot, arrival)
             link.pending |= awaited
         edited = link.observe(
             route.rules, snapshot, arrival.version, arrival.time, current=bool(event.current), baseline=baseline
@@ -209,16 +209,20 @@ class RecordReader:
             if name not in link.known and snapshot.get(name, UNKNOWN) == record.merged.values.get(name):
                 link.assume(name, snapshot[name])
 
-    def _observe_echo(self, link: Link, snapshot: Snapshot, arrival: Arrival) -> bool:
+    def _observe_echo(self, record: Record, link: Link, snapshot: Snapshot, arrival: Arrival) -> bool:
         """Take the part of a snapshot that the hub has written.  Returns whether it is new to the link.
 
         The system may have computed more, as with a trigger, which is its own edit.  But an update that met a deleted
-        row has inserted all of it, with values from before the deletion.
+        row has inserted all of it, with values from before the deletion.  And the default of a column that is so new
+        that the hub has left it out must not replace the record's value.
         """
         if not link.written:
             return False
         if not link.deleted_since_creation:
-            snapshot = {name: value for name, value in snapshot.items() if name in link.written or name == EXISTS}
+            ours = {*link.written, EXISTS}
+            if self._flow.all_columns or self._flow.table_like:
+                ours |= record.merged.values.keys() - link.known.keys()
+            snapshot = {name: value for name, value in snapshot.items() if name in ours}
         return link.observe(self._route.rules, snapshot, arrival.version, arrival.time, own=True) is not None
 
     def _log_dry_run(self, record: Record, snapshot: Snapshot, edited: list[str]) -> None:
