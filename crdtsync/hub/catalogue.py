@@ -71,7 +71,7 @@ class Catalogue(Protocol):
         """Create those that are missing, with their keys and foreign keys.  They may refer to each other in a cycle."""
 
     def add_column(self, table: str, column: Column) -> None:
-        """Add it as nullable, unless the table has it."""
+        """Unless the table has it.  It is null in the existing rows, and its default applies to new ones."""
 
     def allow_null(self, table: str, column: str) -> None:
         """Remove NOT NULL from a column of a table that `create_tables` has made."""

@@ -62,9 +62,14 @@ class Dialect(ABC):
         return statements
 
     def add_column(self, table: TableDefinition, column: Column) -> str:
-        """It has no default: in a table that the hub reads, the existing rows would seem to have been given a value."""
+        """Without its default, which the existing rows would seem to have been given by an edit."""
         added = replace(column, nullable=True, generated=False, default="")
         return f"ALTER TABLE {self.table_name(table.name)} ADD COLUMN {self._column(added, table)}"
+
+    def set_default(self, table: TableDefinition, column: Column) -> list[str]:
+        """For new rows.  A program that does not know an added column must not make rows that the source refuses."""
+        statement = f"ALTER TABLE {self.table_name(table.name)} ALTER COLUMN {self.quote(column.name)} SET DEFAULT"
+        return [f"{statement} ({column.default})"] if column.default else []
 
     def _create_table(self, table: TableDefinition) -> str:
         parts = [self._column(column, table) for column in table.columns]

@@ -76,7 +76,8 @@ def has(database, query, rows):
     try:
         until(lambda: database.rows(query) == rows)
     except AssertionError:
-        assert database.run(query) == rows
+        found = database.run(query)
+        assert found == rows, found
 
 
 def status_of(running):

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub.catalogue import Column, ForeignKey
+from crdtsync.hub.catalogue import Column, ForeignKey, TableDefinition
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database as PostgresDatabase
 from crdtsync.hub.connectors.postgres.settings import Settings
@@ -109,6 +109,17 @@ def test_sqlite_names_tables_and_columns_as_they_were_declared(sqlite, tmp_path)
         ("other", False),
     ]
     assert sqlite.table("seen").unsupported == "it is a view"
+
+
+def test_the_default_of_an_added_column_is_only_for_new_rows(database, postgres, sqlite):
+    for catalogue, db in ((postgres, database("postgres")), (sqlite, database("sqlite", "a"))):
+        columns = (Column("id", "integer"), Column("name", "text", nullable=False))
+        catalogue.create_tables([TableDefinition("t", columns, ("id",))])
+        db.run("INSERT INTO t VALUES (1, 'a')")
+        catalogue.add_column("t", Column("state", "text", default="'it''s new'"))
+        catalogue.allow_null("t", "name")
+        assert db.run("INSERT INTO t (id) VALUES (2)", "SELECT * FROM t") == [(1, "a", None), (2, None, "it's new")]
+    assert db.run("PRAGMA integrity_check") == [("ok",)]
 
 
 def test_a_column_is_added_once_and_may_be_null(postgres, postgres_dsn, sqlite):

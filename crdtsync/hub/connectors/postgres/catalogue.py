@@ -133,7 +133,7 @@ class PostgresCatalogue:
     def add_column(self, table: str, column: Column) -> None:
         found = self.table(table)
         if found is not None and found.column(column.name) is None:
-            self._alter(self._dialect.add_column(found, column))
+            self._alter("; ".join([self._dialect.add_column(found, column), *self._dialect.set_default(found, column)]))
 
     def allow_null(self, table: str, column: str) -> None:
         self._alter(f"ALTER TABLE {table_name(table)} ALTER COLUMN {quote(column)} DROP NOT NULL")

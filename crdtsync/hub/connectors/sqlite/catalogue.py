@@ -96,19 +96,22 @@ class SQLiteCatalogue:
     def add_column(self, table: str, column: Column) -> None:
         with self._database.writing() as db:
             found = _table(db, table)
-            if found is not None and _spelled(found.columns, column.name) is None:
-                db.execute(self._dialect.add_column(found, column))
+            if found is None or _spelled(found.columns, column.name) is not None:
+                return
+            statement = self._dialect.add_column(found, column)
+            db.execute(statement)
+            if column.default:
+                # A row that was stored before the column would show the default.
+                db.execute(f"UPDATE {quote(table)} SET {quote(column.name)} = NULL")
+                added = statement.removeprefix(f"ALTER TABLE {quote(found.name)} ADD COLUMN ")
+                _edit_definition(db, table, f", {added}", f", {added} DEFAULT ({column.default})")
 
     def allow_null(self, table: str, column: str) -> None:
-        """SQLite has no statement for it.  Its manual allows this edit, which leaves the rows as they are."""
-        line = re.compile(rf"^(    {re.escape(quote(column))}[\w (),]*?) NOT NULL", re.MULTILINE)
         with self._database.writing() as db:
-            if (entry := _entry(db, table)) is not None and line.search(entry[3]):
-                version = db.one("PRAGMA schema_version")
-                db.execute("PRAGMA writable_schema = ON")
-                update = "UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?"
-                db.execute(update, (line.sub(r"\1", entry[3], count=1), entry[0]))
-                db.execute(f"PRAGMA schema_version = {version + 1}")
+            found = _table(db, table)
+            if found is not None and (required := found.column(column)) is not None:
+                start = f"\n    {quote(column)} {required.declared}".rstrip(" ")
+                _edit_definition(db, table, f"{start} NOT NULL", start)
 
     def fitted(self, table: TableDefinition) -> TableDefinition:
         with self._database.reading() as db:
@@ -129,6 +132,18 @@ def _entry(db: Transaction, name: str) -> Row | None:
     """(name as it was declared, type, first page, SQL)."""
     query = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view') AND name = ?"
     return next(iter(db.rows(f"{query} COLLATE NOCASE", name)), None)
+
+
+def _edit_definition(db: Transaction, table: str, old: str, new: str) -> None:
+    """SQLite has no statement that changes a default or NOT NULL.  Its manual describes this way instead."""
+    if (entry := _entry(db, table)) is not None and entry[3].count(old) == 1:
+        version = db.one("PRAGMA schema_version")
+        db.execute("PRAGMA writable_schema = ON")
+        update = "UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?"
+        db.execute(update, (entry[3].replace(old, new), entry[0]))
+        db.execute(f"PRAGMA schema_version = {version + 1}")
+        db.execute("PRAGMA writable_schema = RESET")
+        layout_of(db, table)  # raises before the commit if SQLite cannot read the result
 
 
 def _table(db: Transaction, resource: str) -> TableDefinition | None:
