@@ -11,6 +11,7 @@ from psycopg2.extras import LogicalReplicationConnection
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres.database import Database, MissingTable, NotATable, Relation, table_name
+from crdtsync.hub.connectors.postgres.ids import sequence_problems
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, obstacles
 from crdtsync.hub.connectors.postgres.services import service_of
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
@@ -73,6 +74,7 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
         yield from _privileges(db, flow, table, user)
         yield from _columns(flow, table)
         yield from _unfilled(db, flow, table)
+        yield from sequence_problems(db, flow) if flow.outbound and flow.options.mode != "history" else ()
         for reason in hidden_rows(db, table, flow, flows) if flow.options.mode != "outbox" or flow.backfill else ():
             yield Problem(reason, flow, "resource", warning=not (flow.inbound and flow.backfill))
         if set(sql.key_columns(flow)) <= table.columns.keys():
