@@ -41,7 +41,9 @@ def used_columns(flow: Flow, columns: Collection[str]) -> set[str]:
     paths = [*flow.key_paths, *flow.map.values(), flow.where]
     if moved := flow.movements:
         paths += [moved.document, moved.lines, moved.id, moved.amount, moved.at]
-    if flow.transform or expressions.FUNCTION.fullmatch(flow.where) or not (flow.map or flow.fields or moved):
+    if flow.all_columns or flow.transform or expressions.FUNCTION.fullmatch(flow.where):
+        return set(columns)
+    if not (flow.map or flow.fields or moved):
         return set(columns)
     listed = () if flow.map or moved else flow.fields
     return {name for name in listed if name in columns}.union(*(used_by(path, columns) for path in paths))
@@ -67,9 +69,14 @@ def transforms_out(flow: Flow) -> bool:
 
 def unmapped_fields(flow: Flow) -> list[str]:
     """The fields of the entity that a flow without a map reads or writes under their own names."""
-    if flow.map or flow.movements or flow.transform or flow.transform_out:
+    if flow.map or flow.all_columns or flow.movements or flow.transform or flow.transform_out:
         return []
     return [name for name in flow.fields if flow.inbound or _writes(flow, name)]
+
+
+def named_columns(flow: Flow) -> list[str]:
+    """The columns that a flow's table is known to need."""
+    return [*(name for _, name in missing_columns(flow, ())), *unmapped_fields(flow)]
 
 
 def _writes(flow: Flow, name: str) -> bool:
