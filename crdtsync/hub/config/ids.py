@@ -20,8 +20,12 @@ class IdColumns:
     flow: Flow  # one of the entity whose local ids the table has, or else any of the table
     id: str = ""  # the column of those ids
     references: dict[str, str] = field(default_factory=dict)  # a column -> the entity whose local id it holds
-    is_read: bool = False
+    reader: str = ""  # the name of a flow that reads it
     is_written: bool = False
+
+    @property
+    def is_read(self) -> bool:
+        return bool(self.reader)
 
 
 def is_local(config: HubConfig, entity: str) -> bool:
@@ -66,7 +70,7 @@ def id_columns(config: HubConfig, system: str) -> dict[str, IdColumns]:
         if not holds_rows(config, flow):
             continue
         table = tables.setdefault(flow.resource, IdColumns(flow))
-        table.is_read |= flow.inbound
+        table.reader = table.reader or (flow.name if flow.inbound else "")
         table.is_written |= flow.outbound and not flow.dry_run
         if is_local(config, flow.entity):
             table.flow, table.id = flow, column_of(flow.key_paths[0])
@@ -89,7 +93,7 @@ def problems(config: HubConfig) -> Findings:
 def _names(config: HubConfig, entity: Entity) -> set[str] | None:
     """The fields and the columns of the key.  None if any column of a table can be a field."""
     flows = [flow for flow in config.flows if flow.entity == entity.name]
-    if not entity.fields and not (flows and all(flow.map for flow in flows)):
+    if not flows or any(not flow.map and (flow.all_columns or not entity.fields) for flow in flows):
         return None
     keys = {column_of(path) for flow in flows for path in flow.key_paths}
     return {*entity.fields, *keys, *(name for flow in flows for name in flow.map)}

@@ -13,6 +13,8 @@ is cached, so neither a rollback nor a restore can leave a wrong pair in memory.
 | `tables`     | one database's tables with local ids, and how they are set up        |
 | `matching`   | pairs existing rows by a natural key                                 |
 | `reading`    | translates events                                                    |
+| `restores`   | tells a new row from a lost one that had its id                      |
 | `writing`    | translates writes, and gives ids to new rows                         |
 | `translator` | the wrapper                                                          |
+| `checks`     | `crdtsync hub check`                                                 |
 """

@@ -10,10 +10,11 @@ from contextlib import ExitStack, closing
 
 from crdtsync.hub import state
 from crdtsync.hub.config.checks import connector_with_state
-from crdtsync.hub.config.ids import IdColumns, column_of, id_columns, match_fields, path_of
+from crdtsync.hub.config.ids import IdColumns, id_columns
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.ids import matching, origins
+from crdtsync.hub.ids.checks import match_columns, obstacle
 from crdtsync.hub.ids.keys import Spelling
 from crdtsync.hub.ids.pairs import KEPT, SET_UP, Pair, Pairs, PairTable, lost
 from crdtsync.hub.spec import HubConfig
@@ -81,15 +82,11 @@ class Tables:
         definition = self._connector.catalogue().table(flow.resource)
         if definition is None:
             raise Unavailable(f"The database has no table {flow.resource!r}. Create it, or correct `resource`.")
-        if (column := definition.column(table.id)) is None:
-            raise Unavailable(f"The table {flow.resource} has no column {table.id!r}. Add it, or correct `key`.")
+        if reason := obstacle(self._config, table, definition):
+            raise Unavailable(reason)
+        (column,) = (column for column in definition.columns if column.name == table.id)
         if column.generated:
             self.generated.add(flow.entity)
-        elif table.is_read and (table.is_written or column.kind != "integer"):
-            raise Unavailable(
-                f'{flow.entity} has ids = "local", but the database does not generate {flow.resource}.{table.id}. '
-                "Make it an integer that is numbered automatically, or remove `ids`."
-            )
         return column.kind == "integer"
 
     def _is_set_up(self, pairs: Pairs) -> bool:
@@ -150,14 +147,7 @@ class Tables:
         return self.pair_table.exists() and self.pair_table.mark(self.local[entity].flow.resource, SET_UP) is not None
 
     def _natural_keys(self, pairs: Pairs) -> Iterator[matching.NaturalKeys]:
-        flow = pairs.flow
-        fields = match_fields(self._config.entities[flow.entity])
-        columns = [column_of(path_of(self._config, flow, name)) for name in fields]
-        definition = self._connector.catalogue().table(flow.resource)
-        for name in columns:
-            if definition is None or definition.column(name) is None:
-                raise Unavailable(f"The table {flow.resource} has no column {name!r}. Add it, or correct `match`.")
-        references = self.local[flow.entity].references
+        columns, references = match_columns(self._config, pairs.flow), self.local[pairs.flow.entity].references
         parents = [self.pairs(references[name]) if name in references else None for name in columns]
         return matching.natural_keys(pairs, columns, parents)
 

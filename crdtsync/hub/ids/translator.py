@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from typing import Any
 
 from crdtsync.hub.catalogue import Catalogue
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
-from crdtsync.hub.ids import origins
+from crdtsync.hub.ids import origins, restores
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.ids.tables import Tables
@@ -41,7 +41,7 @@ class Translator(Connector):
         self._reader = Reader(self._tables)
         self._in_transaction = self._is_locked = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
-        self.__dict__["has_json_null"] = inner.has_json_null
+        vars(self)["has_json_null"] = inner.has_json_null  # which differs between databases, unlike the two above
 
     def can(self, method: str) -> bool:
         return self._inner.can(method)
@@ -68,15 +68,24 @@ class Translator(Connector):
 
     def stream(self, position: Any) -> Iterator[Page]:
         is_first = True
-        with closing(page for page in self._inner.stream(position)) as pages:
-            for page in pages:
-                if is_first or page.gaps or page.blocked is not None:
-                    self._watch()
-                is_first = False
-                if page.events:
-                    page = dataclasses.replace(page, events=self._reader.logged(page.events))
-                    self._note_highest_ids(page.events)
-                yield page
+        for page in self._inner.stream(position):
+            if is_first or page.gaps or page.blocked is not None:
+                self._watch()
+            is_first = False
+            yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
+
+    def _logged(self, page: Page) -> list[Event]:
+        events, resources = self._reader.logged(page.events), {event.resource for event in page.events}
+        for entity, table in self._tables.local.items():
+            if table.flow.resource not in resources or (pairs := self._tables.logged_pairs(entity)) is None:
+                continue
+            if pairs.spelling.is_plain:
+                ids = (as_id(each.data.get(table.id)) for each in page.events if each.resource == table.flow.resource)
+                origins.note_highest_id(self._store, entity, max(filter(None, ids), default=0))
+            is_in_doubt = pairs.table is not None and restores.is_restored(self._store, table, page.gaps)
+            if is_in_doubt and restores.pair_newcomers(self._store, pairs, page.events, events):
+                events = self._reader.logged(page.events)
+        return events
 
     def _watch(self) -> None:
         """A table that is missing holds up only its own flows."""
@@ -86,19 +95,9 @@ class Translator(Connector):
                 if entity in self._tables.generated:
                     self._tables.db.watch(table.flow)
 
-    def _note_highest_ids(self, events: Sequence[Event]) -> None:
-        highest: dict[str, int] = {}
-        for event in events:
-            table = self._tables.columns.get(event.resource)
-            if table is not None and table.id and not event.own and (id := as_id(event.data.get(table.id))):
-                highest[table.flow.entity] = max(id, highest.get(table.flow.entity, 0))
-        for entity, id in highest.items():
-            origins.note_highest_id(self._store, entity, id)
-
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
-        with closing(page for page in self._inner.scan(flow, position)) as pages:
-            for page in pages:
-                yield dataclasses.replace(page, events=self._present(flow, page.events))
+        for page in self._inner.scan(flow, position):
+            yield dataclasses.replace(page, events=self._present(flow, page.events))
 
     def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
         found = self._inner.read_range(flow, after, until, known)
