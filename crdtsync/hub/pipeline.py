@@ -35,6 +35,7 @@ from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.links.edit import ACCUMULATING
 from crdtsync.hub.logs import cursors
+from crdtsync.hub.logs.boundaries import Boundaries
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.event_log import EventLog
 from crdtsync.hub.logs.stats import Stats
@@ -95,7 +96,8 @@ class Pipeline:
         self.routes = compile_routes(config, self.cipher, self.state)
         self.event_log = EventLog(self.state, config.hub.retention.event_ids)
         self.change_log = ChangeLog(self.state)
-        self.committer = Committer(self.state, self.change_log)
+        self.boundaries = Boundaries(self.state, config.flows)
+        self.committer = Committer(self.state, self.change_log, self.boundaries)
         self.conflicts = Conflicts(self.state, self.stats)
         self.links = {entity: self._links_of(entity) for entity in config.entities}
         self.mergers = {entity: self._merger_of(entity) for entity in config.entities}

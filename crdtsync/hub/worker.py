@@ -57,6 +57,7 @@ class Worker:
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
         self.details: dict[str, Any] = {}  # what its job adds to its status
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
+        self.lender: Callable[[], Worker | None] = lambda: None  # a thread that does its job now, if any
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
         self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
@@ -64,6 +65,8 @@ class Worker:
     @property
     def connector(self) -> Connector:
         """This thread's instance, which is replaced after a failure."""
+        if (lender := self.lender()) is not None:
+            return lender.connector
         if self._connector is None:
             self._connector = connector_with_state(self.pipeline.config, self.system, self.pipeline.state)
             self._connector.has_record = self._has_record
@@ -138,7 +141,7 @@ class Worker:
             except Exception as error:
                 self.disconnect()
                 if not self.stopping:
-                    self.sleep(self._failed(error))
+                    self.sleep(self.failed(error))
         self.disconnect()
 
     def message_for(self, error: Exception) -> str:
@@ -152,7 +155,7 @@ class Worker:
             return explain(error)
         return f"{describe(error).partition(': ')[0]}. Its message is left out, since it may hold personal data."
 
-    def _failed(self, error: Exception) -> float:
+    def failed(self, error: Exception) -> float:
         """Count and log a failure.  Returns how long to wait."""
         flow = self.flows[0] if self.flows else DEFAULTS
         message = self.message_for(error)

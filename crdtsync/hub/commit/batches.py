@@ -11,6 +11,7 @@ from crdtsync import errors
 from crdtsync.hub.commit.followers import FlowFollower, MapFollower
 from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
 from crdtsync.hub.json_null import JsonNull, as_none
+from crdtsync.hub.logs.boundaries import Boundaries
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.merge.ledgers import add_entries
 from crdtsync.hub.pieces import ids_in
@@ -28,8 +29,8 @@ REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.
 
 
 class Committer:
-    def __init__(self, store: State, change_log: ChangeLog) -> None:
-        self._store, self._change_log = store, change_log
+    def __init__(self, store: State, change_log: ChangeLog, boundaries: Boundaries) -> None:
+        self._store, self._change_log, self._boundaries = store, change_log, boundaries
         # Their threads add and remove them.
         self.map_followers: dict[str, MapFollower] = {}  # by entity
         self.flow_followers: dict[str, FlowFollower] = {}  # by flow
@@ -77,24 +78,25 @@ class Committer:
         for flow in flows:
             flow.hand_over(work)
         concerned: set[FlowFollower] = set()
+        step = self._boundaries.now() if work.entities else 0
         try:
             parts = parts_of(work, owns_records=owns_records)
             for batch in [list(parts)] if work.atomic else _batches(parts):
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)]
-                self._write([*batch, self._logged_changes(work, batch)], ignored_by)
+                self._write([*batch, self._logged_changes(work, batch, step)], ignored_by)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
         finally:
             for flow in flows:
                 if flow.handed or flow in concerned:
-                    flow.committed.set()
+                    flow.notify()
 
-    def _logged_changes(self, work: Work, parts: list[Part]) -> Part:
+    def _logged_changes(self, work: Work, parts: list[Part], step: float) -> Part:
         """The change log's rows for the records of a batch."""
         rows: PackedRows = {}
         for entity, records in work.entities.items():
             keys = {key for part in parts if part.entity == entity for key in part.keys} if records.changes else ()
             if changes := [change for change in records.changes if change.key in keys]:
-                rows.update(self._change_log.rows_to_append(entity, changes))
+                rows.update(self._change_log.rows_to_append(entity, changes, self._boundaries.stamp(entity, step)))
         return Part(rows)
 
     def _write(self, parts: list[Part], ignored_by: list[Consumer]) -> None:

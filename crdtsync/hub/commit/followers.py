@@ -38,7 +38,13 @@ class FlowFollower:
         self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
         self.handed: deque[str] = deque()  # deliver these before committing the consumer
         self.committed = threading.Event()  # set after each unit of work that may give it something to do
+        self.on_commit: threading.Event | None = None  # set too, for a thread that serves several flows
         self._has_all = True  # it was handed all that is due in the current unit of work
+
+    def notify(self) -> None:
+        self.committed.set()
+        if self.on_commit is not None:
+            self.on_commit.set()
 
     def hand_over(self, work: Work) -> None:
         """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written."""

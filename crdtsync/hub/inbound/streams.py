@@ -14,6 +14,7 @@ from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.connector_faults import check_page
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.worker import WAKE, Worker
@@ -29,6 +30,8 @@ class PageReader:
     def __init__(
         self, pipeline: Pipeline, system: str, intake: Intake, backfills: Backfills, methods: set[str]
     ) -> None:
+        self._pipeline = pipeline
+        self._transactions: WholeTransactions | None = None  # of a database's stream
         self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
         self.unstarted = set(methods)  # those that have not yielded a page yet
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
@@ -53,6 +56,8 @@ class PageReader:
         if keeps_pages and self._unstored is not None:
             position = self._apply(method, self._unstored, key, position)
             self._unstored = None
+        if method == "stream" and worker.connector.can("transaction"):
+            self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
         pages: Iterator[Page] = getattr(worker.connector, method)(position)
         asked = time.time()
         try:
@@ -73,7 +78,7 @@ class PageReader:
                     self._note_progress(worker, page, asked, answered)
                 worker.succeeded()
                 self.unstarted.discard(method)
-                if worker.paused:
+                if worker.paused and not page.unfinished:
                     return False
                 if page.events:
                     worker.yield_to_critical()
@@ -90,8 +95,12 @@ class PageReader:
         if page.gaps or page.rescan:
             self._note_gaps(page)
         moved = page.position is not None and page.position != position
+        origin, rows = Origin(method, time.time()), {key: page.position} if moved else None
+        if method == "stream" and self._transactions is not None:
+            self._transactions.apply(page, origin, rows)
+        elif page.events or moved:
+            self._intake.apply(page.events, origin, rows)
         if page.events or moved:
-            self._intake.apply(page.events, Origin(method, time.time()), {key: page.position} if moved else None)
             self._unsynced.add(method)
         if method in self._unsynced and page.acknowledges:
             self._store.node.sync()

@@ -14,7 +14,7 @@ import itertools
 import math
 import re
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from functools import cache, partial
 from typing import Any, Literal, NamedTuple
 
@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub import codec, state
 from crdtsync.hub.links.edit import Time
+from crdtsync.hub.logs.boundaries import Stamp
 from crdtsync.hub.state import ROW_BYTES_MAX, State
 
 ROW_OVERHEAD = 200  # bytes that the store needs for a row beside its value, roughly
@@ -104,9 +105,17 @@ class LogPage(Struct, array_like=True):
     count: int
     offset: int  # the size of the segment before this page
     compressed: bytes  # a list of `Change`
+    stamp: Stamp = Stamp()
 
     def changes(self) -> list[Change]:
         return _decode_changes(zstandard.decompress(self.compressed))
+
+    def changes_of(self, keys: Container[str], start: int = 0) -> list[Change]:
+        """Those of some records, from a place in the page on."""
+        packed = zstandard.decompress(self.compressed)
+        places = [place for place, each in enumerate(_decode_changed_records(packed)) if each.key in keys]
+        changes = _decode_changes(packed) if places else []
+        return [changes[place] for place in places if place >= start]
 
     def changed_records(self) -> list[ChangedRecord]:
         return _decode_changed_records(zstandard.decompress(self.compressed))
@@ -275,7 +284,7 @@ class ChangeLog:
 
     # -- writing
 
-    def rows_to_append(self, entity: str, changes: Sequence[Change | PackedChange]) -> dict[str, bytes]:
+    def rows_to_append(self, entity: str, changes: Sequence[Change | PackedChange], stamp: Stamp) -> dict[str, bytes]:
         """The rows that add these changes.  Write them in one batch with the records, before the next call."""
         segment = self._own_segments.get(entity, "")
         stored = self._bucket.lwwregister(ends_prefix(entity) + segment).value if segment else None
@@ -286,7 +295,8 @@ class ChangeLog:
             packed = list(map(_without_values, packed))
         end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
         for count, compressed in _fitting(packed):
-            rows[_page_key(entity, segment, end.count)] = codec.pack(LogPage(time.time(), count, end.size, compressed))
+            page = LogPage(time.time(), count, end.size, compressed, stamp)
+            rows[_page_key(entity, segment, end.count)] = codec.pack(page)
             end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
         rows[ends_prefix(entity) + segment] = codec.pack(end)
         if any(type(change) is Change and change.kind == "rename" for change in changes):

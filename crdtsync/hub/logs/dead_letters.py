@@ -2,6 +2,7 @@
 
 One is a dict: id, kind (`event` or `delivery`), system, flow, entity, key, reason, attempts, time, correlation,
 waits_for and payload.  An event's payload is the packed event, a delivery's the fields that were to be written.
+A delivery's has `curable` if the hub tries it again by itself.
 
 A flow that delivers every change adds `change`, which a replay sends, or `lost` if the change log has lost its changes.
 """

@@ -3,6 +3,7 @@
 | module       | job                                                                       |
 |--------------|---------------------------------------------------------------------------|
 | `delivery`   | the thread of one flow, which runs each batch through the three stages    |
+| `ordered`    | the same for a database, whose flows are written together                 |
 | `backlog`    | which records are due                                                     |
 | `one_way`    | plans and confirms for a system that is only written to: whole records    |
 | `two_way`    | plans and confirms for a system that is also read: the fields that differ |

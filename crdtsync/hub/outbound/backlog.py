@@ -11,6 +11,7 @@ instead; see `commit/followers.py`.
 from __future__ import annotations
 
 import logging
+import threading
 import time
 from collections import deque
 from typing import NamedTuple
@@ -27,6 +28,7 @@ from crdtsync.hub.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
+QUIET_SECONDS = 0.15  # for which a two-way flow relies on being told of commits
 HANDED_MAX = 50_000  # keys that wait in memory for a two-way flow; beyond that it reads the feed
 SKIPPED_MAX = 20_000  # changes that one batch passes over because their records have changed again
 AWAITED_MAX = 100_000  # records of which a flow remembers that it has passed over them
@@ -47,15 +49,24 @@ def has_position(store: State, route: Route) -> bool:
 class Backlog:
     """Of one flow.  Only the flow's own thread uses it."""
 
-    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+    def __init__(self, pipeline: Pipeline, route: Route, on_commit: threading.Event | None = None) -> None:
+        """`on_commit` is set after each unit of work on this node that may give a two-way flow something to do."""
         self._pipeline, self._route = pipeline, route
         cursor = None if route.two_way else cursors.load(pipeline.state, route.flow.name, route.fingerprint)
         self._reader: RowReader | LogReader
-        self._reader = RowReader(pipeline, route) if cursor is None else LogReader(pipeline, route, cursor)
+        self._reader = RowReader(pipeline, route, on_commit) if cursor is None else LogReader(pipeline, route, cursor)
         self._caught_up_at: dict[str, SegmentEnd] | None = None  # the log's ends when the rows' last batch was read
 
     def next(self, timeout: float) -> Due | None:
         """The next batch, or None if there is none within `timeout` seconds.  Call `commit` before the next call."""
+        due = self.take(timeout)
+        if due is not None and not due.keys and self._caught_up_at is not None:
+            self.commit()
+            return self.next(timeout)
+        return due
+
+    def take(self, timeout: float) -> Due | None:
+        """`next`, which may be called again before `commit` while there is `more`.  A batch may be empty."""
         if isinstance(self._reader, LogReader):
             try:
                 return self._reader.next(timeout)
@@ -63,11 +74,11 @@ class Backlog:
                 self._start_again()
         if self._route.two_way or self._pipeline.standing.format < 2:
             return self._reader.next(timeout)
-        due = self._catch_up()
-        if due.keys:
-            return due
-        self.commit()
-        return self.next(timeout)
+        return self._catch_up()
+
+    def is_quiet(self) -> bool:
+        """Whether it has just found nothing more, and knows that nothing has come since."""
+        return isinstance(self._reader, RowReader) and self._reader.is_quiet()
 
     def _catch_up(self) -> Due:
         """Read rows until a batch is full or none are left.  In that case the log takes over after the batch."""
@@ -115,13 +126,15 @@ class Backlog:
 class RowReader:
     """A consumer of the store's change feed.  A new one starts with all rows."""
 
-    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+    def __init__(self, pipeline: Pipeline, route: Route, on_commit: threading.Event | None = None) -> None:
         flow, store = route.flow, pipeline.state
         self._pipeline, self._flow, self._two_way, name = pipeline, flow, route.two_way, consumer_name(route)
         self._prefixes = [state.merged_prefix(flow.entity), *([route.link_prefix] if route.two_way else [])]
         prefix = state.entity_prefix(flow.entity) if route.two_way else state.merged_prefix(flow.entity)
         consumer = store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=flow.batch_size)
         self._follower = FlowFollower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX)
+        self._follower.on_commit = on_commit
+        self._read_at = 0.0
         self._keys: deque[str] = deque()  # that are due before the consumer's position
         self._more = False  # the consumer's last batch was full
         self._was_idle = False  # it stood only for ignored batches, with nothing to write
@@ -134,6 +147,11 @@ class RowReader:
         keys = [self._keys.popleft() for _ in range(min(len(self._keys), self._flow.batch_size))]
         return Due(keys, self._more or bool(self._keys or self._follower.handed))
 
+    def is_quiet(self) -> bool:
+        is_local = self._two_way and self._pipeline.layouts[self._follower.entity].settles
+        has_news = self._more or self._keys or self._follower.handed or self._follower.committed.is_set()
+        return is_local and not has_news and time.monotonic() < self._read_at + QUIET_SECONDS
+
     def _read(self, timeout: float) -> bool:
         """Take a batch of the consumer, then the keys that were handed over in place of the batches that it ignores."""
         follower = self._follower
@@ -142,6 +160,7 @@ class RowReader:
             follower.committed.wait(timeout)
             timeout = 0
         follower.committed.clear()
+        self._read_at = time.monotonic()
         batch = follower.consumer.next(timeout=0 if is_local else timeout)
         if batch is None and is_local and follower.committed.wait(timeout):  # an ignored batch wakes no consumer
             batch = follower.consumer.next(timeout=0)

@@ -10,7 +10,7 @@ import logging
 import time
 from collections import Counter
 from contextlib import closing, nullcontext
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
@@ -141,13 +141,17 @@ class Delivery:
 
     def _serve(self, requests: queues.Reader) -> None:
         """Deliver a batch of the records that an operator has asked for."""
-        rows, counter = self._pipeline.state.rows, state.FORCED + self._flow.name
-        if entries := requests.take(0, self._flow.batch_size):
-            if not self._serving:  # once for a run of requests, such as a backfill
-                rows.put(counter, rows.get(counter, 0) + 1)
+        if entries := self._take_requests(requests):
             self._deliver(list(dict.fromkeys(key for _, entry in entries for key in entry["keys"])), force=True)
             requests.done(entries)
+
+    def _take_requests(self, requests: queues.Reader) -> list[tuple[str, dict[str, Any]]]:
+        rows, counter = self._pipeline.state.rows, state.FORCED + self._flow.name
+        entries = requests.take(0, self._flow.batch_size)
+        if entries and not self._serving:  # once for a run of requests, such as a backfill
+            rows.put(counter, rows.get(counter, 0) + 1)
         self._serving = bool(entries)
+        return entries
 
     # -- the stages
 

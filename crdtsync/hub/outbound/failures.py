@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
@@ -21,19 +22,45 @@ log = logging.getLogger("crdtsync.hub")
 class Failures:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         self._pipeline, self._flow, self._fields = pipeline, route.flow, route.mapper.fields
-        prefix = state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, "")[:5]
-        self.any = next(iter(pipeline.state.bucket.keys(prefix)), None) is not None  # the flow may have dead letters
+        self._prefix = state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, "")[:5]
+        self.any = next(iter(pipeline.state.bucket.keys(self._prefix)), None) is not None  # it may have dead letters
+        self.may_be_cured = False  # some of them may be `curable`
+        self._keeps_trying = False
+        self._additions = 0  # of curable letters, since `curable` last began
+
+    def keep_trying(self) -> None:
+        """From now on, mark the letters that a write of another record can cure.  The caller tries those again."""
+        self._keeps_trying, self.may_be_cured = True, self.any
+
+    def curable(self) -> Iterator[str]:
+        """The keys of the records with such a letter."""
+        found, self._additions = False, 0
+        for _, letter in self._pipeline.state.rows.items(self._prefix):
+            if letter.get("curable") and letter["flow"] == self._flow.name:
+                found = True
+                yield letter["key"]
+        self.may_be_cured = found or self._additions > 0
 
     def note(self, work: Work, item: Item, result: Result, attempts: int) -> None:
         """Keep a record's dead letter in step with its last result."""
         if result.status == "rejected":
-            self._add(work, item, result.reason, attempts)
+            self._add(work, item, result, attempts)
         elif result.status == "ok" and self.any:
-            work.late[state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, item.write.key)] = None
+            self.remove(work, item.write.key)
 
-    def _add(self, work: Work, item: Item, message: str, attempts: int) -> None:
-        flow, write, reason = self._flow, item.write, self.scrub(message, item)
-        id = dead_letters.delivery_id(flow, write.key)
+    def remove(self, work: Work, key: str) -> None:
+        work.late[state.DEAD_LETTERS + dead_letters.delivery_id(self._flow, key)] = None
+
+    def _add(self, work: Work, item: Item, result: Result, attempts: int) -> None:
+        flow, write, reason = self._flow, item.write, self.scrub(result.reason, item)
+        id, payload = dead_letters.delivery_id(flow, write.key), None if write.deleted else item.values
+        curable = result.curable and self._keeps_trying
+        if curable:
+            reason += " The hub keeps trying, since a write of another record can cure that."
+            self.may_be_cured, self._additions = True, self._additions + 1
+            known = work.get(state.DEAD_LETTERS + id)
+            if known is not None and (known["reason"], known["payload"]) == (reason, payload):
+                return
         log.warning("%s: %s:%s is dead letter %s: %s", flow.name, flow.entity, write.key, id, reason)
         self.any = True
         work.early[state.DEAD_LETTERS + id] = dead_letters.letter(
@@ -45,7 +72,8 @@ class Failures:
             reason=reason,
             attempts=attempts or 1,
             correlation=write.correlation,
-            payload=None if write.deleted else item.values,
+            payload=payload,
+            curable=curable,
         )
 
     def scrub(self, message: str, *items: Item) -> str:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from xxhash import xxh3_64_hexdigest
 
@@ -23,6 +24,8 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.spelling import plain_form
 
 IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
+
+RowSource = Callable[[Sequence[str]], list[bytes | None]]
 
 
 class OneWay:
@@ -44,15 +47,20 @@ class OneWay:
 
     # -- plan
 
-    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
-        """`force` writes even what was delivered before.  It never asks for reads, so there is no `earlier` plan."""
-        prefix = state.merged_prefix(self._flow.entity)
-        rows, placed = self._rows.packed(prefix, keys), list[str]()
+    def plan(
+        self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None, read: RowSource | None = None
+    ) -> Plan:
+        """`force` writes even what was delivered before.  It never asks for reads, so there is no `earlier` plan.
+
+        `read` gives the records' rows, if they are not to be the present ones.
+        """
+        read = read or partial(self._rows.packed, state.merged_prefix(self._flow.entity))
+        rows, placed = read(keys), list[str]()
         # After the rows, so that a rename which they show is noticed.  Only this thread removes the last place.
         if self._route.moves_rows and Places(Work(self._pipeline.state), self._route).any:
             with self._pipeline.lock:
                 keys, placed = Places(Work(self._pipeline.state), self._route).writable(keys)
-                rows = self._rows.packed(prefix, keys)
+                rows = read(keys)
         # Targets that compare versions or ids must not take a forced write for a repeat.
         extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
         built = [None] * len(keys) if force else self._built(keys, rows)
@@ -89,7 +97,7 @@ class OneWay:
         if not record.exists:
             return item_for(self._mapper, key, record, None, {}) if self._flow.deletes or record.erased else None
         values = record.values
-        if self._selects or not self._key_columns.isdisjoint(values):
+        if self._selects or self._mapper.table_columns is not None or not self._key_columns.isdisjoint(values):
             values = self._mapper.select(values)
         return item_for(self._mapper, key, record, values, values)
 

@@ -10,6 +10,7 @@ from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.state import Rows
 
 LARGE_BYTES_MAX = 8 << 20  # of the large values in one batch
+SAMPLES = 4  # rows that stand for a batch
 
 
 def fitting(rows: Rows, entity: str, keys: Sequence[str]) -> int:
@@ -19,8 +20,23 @@ def fitting(rows: Rows, entity: str, keys: Sequence[str]) -> int:
     total = 0
     for number, row in enumerate(rows.packed(state.merged_prefix(entity), keys)):
         if row is not None and MARK in row:
-            references = map(Reference.parse, read_published(row).values.values())
-            total += sum(reference.size for reference in references if reference)
+            total += _large_bytes(row)
             if total > LARGE_BYTES_MAX:
                 return max(number, 1)
     return len(keys)
+
+
+def weight(rows: Rows, entity: str, keys: Sequence[str]) -> int:
+    """Roughly the bytes of the records of a batch.  Few small ones count as nothing."""
+    prefix = state.merged_prefix(entity)
+    if rows.get(state.LARGE + entity) is not None:
+        return sum(len(row) + (_large_bytes(row) if MARK in row else 0) for row in rows.packed(prefix, keys) if row)
+    if len(keys) <= SAMPLES:
+        return 0
+    sample = rows.packed(prefix, keys[:: len(keys) // SAMPLES])
+    return sum(map(len, filter(None, sample))) * len(keys) // len(sample)
+
+
+def _large_bytes(row: bytes) -> int:
+    references = map(Reference.parse, read_published(row).values.values())
+    return sum(reference.size for reference in references if reference)

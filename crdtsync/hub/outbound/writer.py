@@ -7,7 +7,7 @@ import time
 from typing import Protocol
 
 from crdtsync.hub.config.checks import copies_json_null
-from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connector_faults import check_results, describe
 from crdtsync.hub.json_null import as_none
 from crdtsync.hub.outbound.failures import Failures
@@ -43,20 +43,35 @@ class Writer:
 
     def write(self, items: list[Item]) -> list[Result]:
         """One result for each item.  Raises Unavailable if the system as a whole fails."""
-        flow, planner, sendable = self._flow, self._planner, [item for item in items if not item.error]
-        if flow.rate:
+        sendable = [item for item in items if not item.error]
+        self.keep_rate(len(sendable))
+        self._planner.sending(sendable)
+        try:
+            results = self.send(items)
+        except Exception:
+            self._planner.unanswered(sendable)
+            raise
+        self._worker.succeeded()
+        return results
+
+    def keep_rate(self, count: int) -> None:
+        """Wait until so many items may be sent."""
+        if self._flow.rate:
             self._worker.sleep(self._free_at - time.monotonic())
-            self._free_at = time.monotonic() + len(sendable) / flow.rate
-        planner.sending(sendable)
+            self._free_at = time.monotonic() + count / self._flow.rate
+
+    def send(self, items: list[Item]) -> list[Result]:
+        """Only the call of `write`, for joining several in a transaction.  Raises TransactionRefused too."""
+        flow, planner, sendable = self._flow, self._planner, [item for item in items if not item.error]
         started = time.monotonic()
         try:
             results = iter(self._call(sendable) if sendable else ())
+        except TransactionRefused:
+            raise
         except Exception as error:
-            planner.unanswered(sendable)
             wait = error.retry_after if isinstance(error, Unavailable) else 0
             raise Unavailable(planner.failures.scrub(explain(error), *sendable), retry_after=wait) from error
         self._worker.pipeline.stats.latency(flow.name, "deliver", [time.monotonic() - started], len(sendable))
-        self._worker.succeeded()
         return [Result("rejected", item.error) if item.error else next(results) for item in items]
 
     def _call(self, items: list[Item]) -> list[Result]:
@@ -67,7 +82,8 @@ class Writer:
         try:
             results = connector.write(self._flow, writes)
         except ITEM_ERRORS as error:
-            self._worker.disconnect()
+            if not connector.can("transaction"):  # which may be open, and has undone the call
+                self._worker.disconnect()
             if len(items) == 1:
                 return [Result("retry", f"The connector failed with {describe(error)}")]
             return [*self._call(items[: len(items) // 2]), *self._call(items[len(items) // 2 :])]

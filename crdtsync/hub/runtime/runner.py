@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -12,14 +13,17 @@ from crdtsync.asgi import Listener, tls_context
 from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub import state
 from crdtsync.hub.config import load
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
 from crdtsync.hub.outbound.change_delivery import ChangeDelivery
 from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
 from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.roles import MERGE, Roles, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.tables.keeper import with_table_keeper
 from crdtsync.hub.tracing.startup import spans_for
 from crdtsync.hub.upkeep import Upkeep
 from crdtsync.hub.verification.budget import Budget
@@ -197,13 +201,18 @@ class Hub:
             return [*merging.workers(pipeline), upkeep, Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline))]
         source = Source(pipeline, role)
         routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
+        states = [route for route in routes if route.flow.deliver == "state"]
+        with closing(new_connector(pipeline.config, role)) as connector:
+            ordered = [route for route in states if connector.can("transaction") and not route.flow.dry_run]
+        database = DatabaseWriters(pipeline, ordered, source)
         deliveries = {
-            route.flow.name: Delivery(pipeline, route, source) for route in routes if route.flow.deliver == "state"
+            route.flow.name: database.members.get(route.flow.name) or Delivery(pipeline, route, source)
+            for route in states
         }
-        workers = [*source.workers.values(), *(delivery.worker for delivery in deliveries.values())]
+        workers = [*source.workers.values(), *database.workers, *(delivery.worker for delivery in deliveries.values())]
         workers += [ChangeDelivery(pipeline, route).worker for route in routes if route.flow.deliver == "changes"]
         verifier = Verifier(pipeline, role, source, deliveries, self._budget)
-        return [*workers, verifier.worker] if verifier.has_flows else workers
+        return with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
 
     def _write_heartbeat(self) -> None:
         beat = {

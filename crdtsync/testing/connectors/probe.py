@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partialmethod
 from typing import Any
 
@@ -23,6 +23,7 @@ from crdtsync.hub import (
     Receipt,
     Request,
     Result,
+    TransactionRefused,
     Unavailable,
     Write,
 )
@@ -74,6 +75,7 @@ class Probe:
             "fetch": self._fetch,
             "read_range": self._read_range,
             "receive": self._receive,
+            "transaction": self._transaction,
             "write": self._write,
         }
         for name in ("stream", "poll", "scan", *wrappers):
@@ -92,7 +94,7 @@ class Probe:
     def _watching(self, method: str) -> Iterator[None]:
         try:
             yield
-        except Interrupted:
+        except (Interrupted, TransactionRefused):
             raise
         except Unavailable as error:
             if not threading.current_thread().name.startswith(VERIFIER):
@@ -154,6 +156,13 @@ class Probe:
             receipt = call(request)
             check_receipt(receipt)
             return receipt
+
+    @contextmanager
+    def _transaction(self, method: str, call: Callable[[], AbstractContextManager[None]]) -> Iterator[None]:
+        with ExitStack() as stack:
+            with self._watching(method):
+                stack.enter_context(call())
+            yield
 
     def _write(
         self, method: str, call: Callable[..., list[Result]], flow: Flow, writes: Sequence[Write]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import select
 import time
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import psycopg2
@@ -30,6 +31,7 @@ from crdtsync.hub.connectors.sql import quote
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20
+FINISHING_MESSAGES = 20  # that a full page takes on top, so that it mostly ends with a COMMIT
 CONFIRM_SECONDS = 1.0
 LOOK_SECONDS = 1.0  # how often to look at the end of the log and at the catalog
 OFFSET_MARGIN = 1 << 36  # scans and writes may have used later versions than the stream
@@ -107,7 +109,8 @@ class Replication:
                 stored = decoder.lsn
                 yield from self._pages(acknowledges=acknowledges)
             else:
-                yield Page(backlog=self.progress.backlog(decoder.lsn, decoder.commit_time))
+                backlog = self.progress.backlog(decoder.lsn, decoder.commit_time)
+                yield Page(backlog=backlog, unfinished=decoder.in_transaction)
             if now >= confirm_at:
                 self.cursor.send_feedback(write_lsn=stored, flush_lsn=stored, force=True)
                 self.confirmed, confirm_at = stored, now + CONFIRM_SECONDS
@@ -153,9 +156,14 @@ class Replication:
             self._note_keepalive()
             return (decoder.in_transaction or not decoder.events) and self._await_data(deadline)
 
-        limits = (PAGE_MESSAGES, PAGE_EVENTS, PAGE_BYTES)
+        read = partial(read_page, self.cursor.read_message, waits, decoder, self.confirmed, stored)
         try:
-            return read_page(self.cursor.read_message, waits, decoder, self.confirmed, stored, limits)
+            is_full = read((PAGE_MESSAGES, PAGE_EVENTS, PAGE_BYTES))
+            for _ in range(FINISHING_MESSAGES if len(decoder.events) >= PAGE_EVENTS else 0):
+                if not (is_full and decoder.in_transaction):
+                    break
+                is_full = read((1, PAGE_EVENTS, PAGE_BYTES))
+            return is_full
         except errors.UndefinedObject:
             self.close()
             self.publication.drop_old_slot()
@@ -180,7 +188,8 @@ class Replication:
         if events:
             position.read_until = max(position.read_until, lsn_of(events[-1].version, position.offset) + 1)
         for piece in complete(self.db, decoder.sources, events, moved):
-            yield Page(piece, backlog=Backlog(max(self.progress.end - position.server_lsn, 1), "bytes"))
+            backlog = Backlog(max(self.progress.end - position.server_lsn, 1), "bytes")
+            yield Page(piece, backlog=backlog, unfinished=True)
         position.lsn, position.last = decoder.lsn + position.offset, decoder.last_commit or position.last
         if gaps:
             position.read_until = max(position.read_until, self.progress.end)
@@ -192,4 +201,5 @@ class Replication:
             backlog=self.progress.backlog(decoder.lsn, decoder.commit_time),
             blocked=self.watch.blocked,
             acknowledges=acknowledges,
+            unfinished=decoder.in_transaction,
         )

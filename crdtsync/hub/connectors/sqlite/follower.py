@@ -27,6 +27,8 @@ class Follower:
         self._columns: dict[str, set[str]] = {}
         self._with_unique_keys: set[str] = set()
         self._last_gap = 0
+        # The latest change of an earlier snapshot.  Nothing else tells where a transaction ends.
+        self._boundary = 0
         self._is_behind = True
         self._file_state: object = None
         self._changed_at = self._read_at = 0.0
@@ -60,6 +62,7 @@ class Follower:
         self._columns = {table: set(triggers.layout.columns) for table, triggers in installation.needed.items()}
         self._with_unique_keys = installation.with_unique_keys
         page = Page(position=list(position), backlog=backlog, blocked=installation.blocked)
+        page.unfinished = backlog.size > 0
         if relation == "restored":
             reason = f"{self._database.file_name} was restored from a backup, or replaced by another file."
             page.gaps = [Gap(reason, "restored")]
@@ -109,13 +112,18 @@ class Follower:
             rows, self._is_behind = changes.page_after(start.seq)
             if not rows:
                 return Page() if changes.latest() == start.seq else None
+            if self._boundary <= start.seq:
+                self._boundary = changes.latest()
+            if whole := [row for row in rows if row[0] <= self._boundary]:
+                rows, self._is_behind = whole, self._is_behind or len(whole) < len(rows)
             self._position = start.after(rows[-1])
             backlog = self._backlog(changes, self._position)
         events = [self._event(row) for row in rows if row[1] in ROW_OPS]
         gaps = [gap_of(row) for row in rows if row[1] == GAP and row[4] != NO_GAP]
         if len(rows) < self._position.seq - start.seq:
             gaps.append(Gap(self._removed()))
-        return Page(events, list(self._position), rescan=bool(gaps), gaps=gaps, backlog=backlog)
+        unfinished = self._is_behind and self._position.seq < self._boundary
+        return Page(events, list(self._position), rescan=bool(gaps), gaps=gaps, backlog=backlog, unfinished=unfinished)
 
     def _event(self, change: Row) -> Event:
         event = event_of(change)

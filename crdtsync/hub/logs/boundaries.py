@@ -1,0 +1,101 @@
+"""Marks the places in the change log at which no transaction of a source is half stored.
+
+A transaction can fill several pages of the log, in several entities.  So each page has a `Stamp`.  Pages with the same
+`began` form a *span*, which holds only whole transactions.  A span is *open* while a source is inside a transaction.
+A row in the store says so, which a restarted hub and other nodes see too.
+
+Sources that write to the same entities share their spans.  Other sources never wait for each other.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+
+from crdtsync.hub import state
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.state import State
+
+OPEN = state.ROOT + "open-spans/"  # + system: an `OpenSpan`
+
+
+class Stamp(Struct, array_like=True, frozen=True, order=True):
+    began: float = 0  # its span
+    step: float = 0  # its unit of work
+
+
+class OpenSpan(NamedTuple):
+    began: float
+    version: Any  # of the system's last event in it.  After a restart, the span lasts until that is read again
+
+
+def _circles(flows: Iterable[Flow]) -> dict[str, set[str]]:
+    """By entity, the systems that it is read from, and those that share any other entity with them."""
+    circles: dict[str, set[str]] = {}
+    for flow in flows:
+        if flow.inbound:
+            circles.setdefault(flow.entity, set()).add(flow.system)
+    merged: list[set[str]] = []
+    for systems in circles.values():
+        overlapping = [other for other in merged if other & systems]
+        merged = [other for other in merged if not other & systems] + [systems.union(*overlapping)]
+    return {entity: next(each for each in merged if each & systems) for entity, systems in circles.items()}
+
+
+class Boundaries:
+    """Use it under the pipeline's lock."""
+
+    def __init__(self, store: State, flows: Iterable[Flow]) -> None:
+        self._rows, self._circles = store.rows, _circles(flows)
+        self._open: dict[str, float] = {}  # by system, when its span began
+        self._last = 0.0
+        self.reload()
+
+    def reload(self) -> None:
+        """Take over the spans that an earlier run or another node has left open."""
+        self._open = {system: OpenSpan(*row).began for system, row in self._rows.items(OPEN)}
+
+    # -- for the commit stage
+
+    def now(self) -> float:
+        """The time, but always later than before."""
+        self._last = max(time.time(), self._last + 1e-6)
+        return self._last
+
+    def stamp(self, entity: str, step: float) -> Stamp:
+        """For an entity's page in the unit of work that is committed at the time `step`."""
+        return Stamp(self._began(self._circles.get(entity, ()), step), step)
+
+    def _began(self, systems: Iterable[str], otherwise: float) -> float:
+        return min((self._open[system] for system in systems if system in self._open), default=otherwise)
+
+    # -- for streams
+
+    def stored(self, system: str) -> OpenSpan | None:
+        row = self._rows.get(OPEN + system)
+        return None if row is None else OpenSpan(*row)
+
+    def begin(self, system: str) -> None:
+        """What is committed from now on belongs together.  Call `end` or `keep_open` before releasing the lock."""
+        circle = next((systems for systems in self._circles.values() if system in systems), {system})
+        self._open[system] = self._began(circle, self.now())
+
+    def keep_open(self, system: str, version: Any) -> OpenSpan:
+        span = OpenSpan(self._open[system], version)
+        self._rows.put(OPEN + system, list(span))
+        return span
+
+    def end(self, system: str, *, was_kept: bool) -> None:
+        self._open.pop(system, None)
+        if was_kept:
+            self._rows.delete(OPEN + system)
+
+    # -- for deliveries
+
+    def open_spans(self, entities: Iterable[str]) -> dict[str, float]:
+        """For each of the entities that has an open span, when that began."""
+        spans = [(system, OpenSpan(*row).began) for system, row in self._rows.items(OPEN)]
+        return {each: began for system, began in spans for each in entities if system in self._circles.get(each, ())}

@@ -1,0 +1,15 @@
+"""One writer for all flows into a database: in the order of its foreign keys, and a source's transaction as one.
+
+| module        | job                                                                          |
+|---------------|------------------------------------------------------------------------------|
+| `writers`     | the threads of a system, and what they do when a table or the database fails |
+| `group`       | the flows that are written together: finds what is due, and sets the pace    |
+| `member`      | one flow's position, requests and stages                                     |
+| `window`      | the next whole transactions in the change log                                |
+| `rewinding`   | the records as they were at the end of a window                              |
+| `tables`      | foreign keys and unique keys, and the order that follows from them           |
+| `first_copy`  | holds a table's first copy until its parents have had theirs                 |
+| `transaction` | writes a set of records, and repeats what another write has cured            |
+| `detours`     | the preliminary writes that break a cycle                                    |
+| `retries`     | when to try the dead letters that a later write can cure                     |
+"""

@@ -1,0 +1,78 @@
+"""Preliminary writes for rows that are in each other's way.  The real write follows in the same transaction.
+
+Rows that refer to each other first get NULL in those references.  Rows that exchange a unique value first get NULL or
+a spare value there.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+import string
+from collections.abc import Sequence
+from datetime import date
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from crdtsync.hub.outbound import spare_keys
+from crdtsync.hub.outbound.ordered.tables import Table, Tables
+from crdtsync.hub.pages import Item
+
+ATTEMPTS = 2 + spare_keys.ATTEMPTS  # NULL, a value of the same shape, and the kinds of spare key
+
+
+def without_cyclic_references(item: Item, flow: str, tables: Tables) -> dict[str, Any]:
+    """The columns to write first, so that the row refers to no other of its cycle."""
+    write = item.write
+    columns = [name for reference in tables.cyclic_references(flow) for name in reference.nullable]
+    return dict.fromkeys(name for name in columns if write.deleted or write.changed.get(name) is not None)
+
+
+def unique_keys_of(table: Table, items: Sequence[Item]) -> list[tuple[str, ...]]:
+    """The catalogue does not list an index on an expression, or on some rows.  Any text that differs may have one."""
+    changed = {name for item in items for name in item.write.changed}
+    if declared := [key for key in table.unique_keys if not changed.isdisjoint(key)]:
+        return declared
+    texts = {name: [each for item in items if type(each := item.write.changed.get(name)) is str] for name in changed}
+    return [(name,) for name, found in texts.items() if len(set(found)) == len(found) > 1]
+
+
+def without_unique_values(item: Item, table: Table, keys: Sequence[tuple[str, ...]], attempt: int) -> dict[str, Any]:
+    """The columns to write first, so that the row gives up its unique values."""
+    changed, found = item.write.changed, dict[str, Any]()
+    for key in keys:
+        columns = [name for name in key if name in changed and name not in table.referenced]
+        if attempt == 0 and (nullable := [name for name in columns if name in table.nullable]):
+            found[nullable[-1]] = None
+            continue
+        spares = ((name, _spare(changed[name], attempt)) for name in columns if name not in table.referring)
+        found |= [(name, value) for name, value in spares if value is not None][-1:]
+    return found
+
+
+def detour(item: Item, columns: dict[str, Any]) -> Item:
+    write = item.write
+    changed = columns if write.deleted else write.changed | columns
+    first = dataclasses.replace(write, data=write.data | columns, changed=changed, deleted=False, erase=False)
+    return Item(first, item.values)
+
+
+def _spare(wanted: Any, attempt: int) -> Any:
+    """A random value that the column may take, or None."""
+    if isinstance(wanted, str):
+        return "".join(map(_like, wanted)) if attempt == 1 else _spare_text(wanted, attempt)
+    if isinstance(wanted, int | float | Decimal) and not isinstance(wanted, bool):
+        return int(_spare_text("0", attempt))
+    if isinstance(wanted, bytes):
+        return random.randbytes(len(wanted))
+    return _spare_text(str(wanted), attempt) if isinstance(wanted, date | UUID) else None
+
+
+def _spare_text(wanted: str, attempt: int) -> str:
+    return spare_keys.spare_key(wanted, wanted, max(attempt - 2, 0), composite=False)
+
+
+def _like(character: str) -> str:
+    kinds = (string.digits, string.ascii_lowercase, string.ascii_uppercase)
+    return random.choice(next((kind for kind in kinds if character in kind), character))

@@ -1,0 +1,59 @@
+"""Whether a flow has had its first copy.  Until then, the flows that refer to its table do not begin theirs.
+
+A flow that waits only leaves its position where it is, so any number of records can wait.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Container
+from contextlib import closing
+
+from crdtsync.hub import state
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.outbound.ordered.tables import Tables
+from crdtsync.hub.pipeline import Pipeline
+
+COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
+
+
+class FirstCopy:
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        self._pipeline, self._rows, self._route = pipeline, pipeline.state.rows, route
+        self.is_done = self._rows.get(COPIED + route.flow.name) == route.fingerprint
+        self._unread = [] if self.is_done else [each for each in pipeline.routes.values() if self._is_scanned(each)]
+        self._read_at = 0.0  # when the last of those backfills was seen to be complete
+
+    def _is_scanned(self, source: Route) -> bool:
+        flow = source.flow
+        if flow.entity != self._route.flow.entity or not (flow.inbound and flow.backfill):
+            return False
+        with closing(new_connector(self._pipeline.config, flow.system)) as connector:
+            return connector.can("scan") and not (flow.dry_run or flow.movements)
+
+    def is_read(self) -> bool:
+        """Whether the hub has all the records that the entity's sources had."""
+        if not self._read_at:
+            self._unread = [source for source in self._unread if not self._is_backfilled(source)]
+            self._read_at = 0 if self._unread else time.time()
+        return bool(self._read_at)
+
+    def _is_backfilled(self, source: Route) -> bool:
+        return bool(self._rows.get(state.BACKFILLS + source.flow.name, {}).get("complete") == source.fingerprint)
+
+    def note(self, delivered_until: float) -> None:
+        if not self.is_done and self.is_read() and delivered_until >= self._read_at:
+            self._rows.put(COPIED + self._route.flow.name, self._route.fingerprint)
+            self.is_done = True
+
+
+def awaited_by(flow: str, tables: Tables, uncopied: Container[str], ready: Container[str]) -> str:
+    """The flow that this one's first copy waits for, if any.
+
+    The tables of a cycle begin together, once all are `ready`: their sources are read, and they may be written.
+    """
+    for ancestor in sorted(tables[flow].ancestors):
+        if ancestor in uncopied and not (flow in tables[ancestor].ancestors and ancestor in ready):
+            return ancestor
+    return ""

@@ -1,0 +1,136 @@
+"""How the tables of a system's flows depend on each other: by its catalogue, and the entities' `foreign_keys`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from crdtsync.hub import expressions
+from crdtsync.hub.catalogue import TableDefinition
+from crdtsync.hub.connector import Connector, Write
+from crdtsync.hub.pages import Item
+from crdtsync.hub.spec import Flow
+
+
+@dataclass(frozen=True)
+class Reference:
+    """A foreign key, from the rows of one flow to those of another or the same."""
+
+    columns: tuple[str, ...]
+    parent: str  # a flow
+    referenced: tuple[str, ...]
+    nullable: tuple[str, ...]  # of its columns
+
+    def target(self, write: Write) -> dict[str, Any] | None:
+        """The referenced columns of the row that a write refers to, if any."""
+        values = _values(write, self.columns)
+        return None if values is None else dict(zip(self.referenced, values, strict=True))
+
+
+@dataclass
+class Table:
+    """Of one flow."""
+
+    references: list[Reference] = field(default_factory=list)
+    unique_keys: list[tuple[str, ...]] = field(default_factory=list)  # but the flow's own key
+    nullable: set[str] = field(default_factory=set)
+    referring: set[str] = field(default_factory=set)  # the columns of its foreign keys
+    referenced: set[str] = field(default_factory=set)  # the columns that other flows' rows, or its own, refer to
+    ancestors: set[str] = field(default_factory=set)  # flows.  It is among them if it is part of a cycle
+
+
+class Tables:
+    def __init__(self, flows: Sequence[Flow], connector: Connector) -> None:
+        """Raises Unavailable.  A table that is missing has only the references of its entity."""
+        catalogue = connector.catalogue() if connector.can("catalogue") else None
+        definitions = {flow.name: catalogue.table(flow.resource) if catalogue else None for flow in flows}
+        self._tables = {flow.name: _describe(flow, flows, definitions) for flow in flows}
+        for name, table in self._tables.items():
+            table.ancestors = self._reachable(name, lambda _: True)
+            for reference in table.references:
+                self._tables[reference.parent].referenced.update(reference.referenced)
+        # Parents first.  Within a cycle, the references that cannot be NULL decide.
+        self.order = sorted(self._tables, key=self._rank)
+
+    def __getitem__(self, flow: str) -> Table:
+        return self._tables[flow]
+
+    def _rank(self, flow: str) -> tuple[int, int]:
+        required = self._reachable(flow, lambda reference: not reference.nullable)
+        return len(self[flow].ancestors | {flow}), len(required | {flow})
+
+    def _reachable(self, flow: str, follows: Callable[[Reference], bool]) -> set[str]:
+        found, pending = set[str](), [flow]
+        while pending:
+            parents = {each.parent for each in self[pending.pop()].references if follows(each)} - found
+            found |= parents
+            pending += parents
+        return found
+
+    def cyclic_references(self, flow: str) -> list[Reference]:
+        return [each for each in self[flow].references if flow in self[each.parent].ancestors]
+
+    def parents_first(self, flow: str, items: list[Item]) -> list[Item]:
+        """The items of a table that refers to itself, each after those that it refers to."""
+        references = [each for each in self[flow].references if each.parent == flow]
+        if not references or len(items) < 2:
+            return items
+        parents: list[list[int]] = [[] for _ in items]
+        for reference in references:
+            places = {_texts(item.write, reference.referenced): place for place, item in enumerate(items)}
+            places.pop(None, None)
+            for place, item in enumerate(items):
+                if (parent := places.get(_texts(item.write, reference.columns))) is not None:
+                    parents[place].append(parent)
+        return [items[place] for place in _depth_first(parents)]
+
+
+def _values(write: Write, columns: Iterable[str]) -> list[Any] | None:
+    values = [write.key_data.get(name, write.data.get(name)) for name in columns]
+    return None if any(value is None for value in values) else values
+
+
+def _texts(write: Write, columns: Iterable[str]) -> tuple[str, ...] | None:
+    """A key's values are text, whatever the type of the columns that refer to it."""
+    values = _values(write, columns)
+    return None if values is None else tuple(map(str, values))
+
+
+def _depth_first(parents: list[list[int]]) -> Iterator[int]:
+    """Each place after its parents, except in a cycle.  It uses up the lists."""
+    seen: set[int] = set()
+    for start in range(len(parents)):
+        path = [] if start in seen else [start]
+        seen.add(start)
+        while path:
+            if not parents[path[-1]]:
+                yield path.pop()
+            elif (parent := parents[path[-1]].pop()) not in seen:
+                seen.add(parent)
+                path.append(parent)
+
+
+def _column(path: str) -> str:
+    return (expressions.plain_path(path) or (path,))[0]
+
+
+def _describe(flow: Flow, flows: Sequence[Flow], definitions: Mapping[str, TableDefinition | None]) -> Table:
+    table, keys = Table(), set(map(_column, flow.key_paths))
+    found: list[tuple[tuple[str, ...], str, tuple[str, ...]]] = []
+    if (definition := definitions[flow.name]) is not None:
+        table.nullable = {column.name for column in definition.columns if column.nullable} - keys
+        table.unique_keys = [each for each in (definition.primary_key, *definition.unique_keys) if set(each) - keys]
+        for key in definition.foreign_keys:
+            table.referring.update(key.columns)
+            parents = [name for name, other in definitions.items() if other and other.name == key.table]
+            found += [(key.columns, parent, key.referenced) for parent in parents]
+    for name, entity in flow.foreign_keys.items():
+        column = _column(flow.map.get(name, name))
+        table.referring.add(column)
+        targets = [other for other in flows if other.entity == entity and len(other.key_paths) == 1]
+        found += [((column,), other.name, (_column(other.key_paths[0]),)) for other in targets]
+    for columns, parent, referenced in dict.fromkeys(found):
+        nullable = tuple(name for name in columns if name in table.nullable)
+        table.references.append(Reference(columns, parent, referenced, nullable))
+    return table

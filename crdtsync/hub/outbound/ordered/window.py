@@ -1,0 +1,121 @@
+"""The next part of the change log for several flows, which ends between two transactions of their sources.
+
+The same cursors never give a shorter window later on.  So a window that is repeated after a crash covers all that the
+first attempt may have committed.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from crdtsync.hub.logs.change_log import ChangeLog, LogPage, SegmentEnd
+from crdtsync.hub.logs.cursors import Cursor, Position
+
+CHANGES_MIN = 5000  # that a window takes if they are there
+BACKLOG_SHARE = 4  # it takes a quarter of a large backlog, since rewinding reads all the rest
+RECORDS_USUAL = 25_000  # then it ends with the next span
+RECORDS_MAX = 50_000  # of one span; a larger one is split
+
+Ends = Mapping[str, SegmentEnd]
+
+
+class UnreadPage(NamedTuple):
+    segment: str
+    position: Position  # of its first unread change
+    page: LogPage
+
+    @property
+    def start(self) -> int:
+        """Within the page."""
+        return self.position.next - self.position.page
+
+
+def unread_pages(log: ChangeLog, cursor: Cursor, ends: Ends) -> Iterator[UnreadPage]:
+    """In order, up to the first that retention has removed."""
+    for segment, end in ends.items():
+        position = cursor.position(segment)
+        while position.next < end.count:
+            if (page := log.page(cursor.entity, segment, position.page)) is None:
+                return
+            yield UnreadPage(segment, position, page)
+            position = Position(position.page + page.count, position.page + page.count)
+
+
+@dataclass
+class Share:
+    """One flow's part of a window."""
+
+    cursor: Cursor  # after it
+    ends: Ends
+    versions: dict[str, int] = field(default_factory=dict)  # by key, of each record's last change
+    pages: list[LogPage] = field(default_factory=list)
+    awaits_span: bool = False  # the next page belongs to an open span
+
+    @property
+    def unread(self) -> int:
+        """The number of changes after it."""
+        return sum(self.cursor.unread(segment, end) for segment, end in self.ends.items())
+
+    def take(self, unread: UnreadPage) -> None:
+        page, end = unread.page, unread.position.page + unread.page.count
+        self.versions.update({change.key: change.version for change in page.changed_records()[unread.start :]})
+        self.cursor.positions[unread.segment] = Position(end, end)
+        self.pages.append(page)
+
+
+class Window:
+    def __init__(
+        self,
+        log: ChangeLog,
+        cursors: Mapping[str, Cursor],
+        ends: Mapping[str, Ends],
+        open_spans: Mapping[str, float],
+        changes_max: int | None = None,
+    ) -> None:
+        """`cursors` are by flow, `ends` and `open_spans` by entity.  It goes beyond `changes_max` to finish a span."""
+        self._log, self._open_spans = log, open_spans
+        self.shares: dict[str, Share] = {}
+        for flow, cursor in cursors.items():
+            positions = {segment: cursor.position(segment) for segment in ends[cursor.entity]}
+            self.shares[flow] = Share(replace(cursor, positions=positions), ends[cursor.entity])
+        self.spans = self.changes = 0
+        self.is_full = False
+        backlog = sum(share.unread for share in self.shares.values())
+        self._fill(max(CHANGES_MIN, backlog // BACKLOG_SHARE) if changes_max is None else changes_max)
+
+    def _fill(self, changes_max: int) -> None:
+        pages = heapq.merge(*map(self._closed_pages, self.shares.values()), key=lambda each: each[1].page.stamp)
+        records = 0
+        for _, span in itertools.groupby(pages, lambda each: each[1].page.stamp.began):
+            if self.changes >= changes_max or records >= RECORDS_USUAL:
+                self.is_full = True
+                return
+            self.spans += 1
+            records_max = records + RECORDS_MAX
+            for _, step in itertools.groupby(span, lambda each: each[1].page.stamp.step):
+                if records >= records_max:
+                    self.is_full = True
+                    return
+                for share, unread in step:
+                    records -= len(share.versions)
+                    share.take(unread)
+                    records += len(share.versions)
+                    self.changes += unread.page.count
+
+    def _closed_pages(self, share: Share) -> Iterator[tuple[Share, UnreadPage]]:
+        for unread in unread_pages(self._log, share.cursor, share.ends):
+            if unread.page.stamp.began == self._open_spans.get(share.cursor.entity):
+                share.awaits_span = True
+                return
+            yield share, unread
+
+    def has_lost_its_place(self, flow: str) -> bool:
+        """Whether retention has removed the flow's next page."""
+        share = self.shares[flow]
+        return bool(share.unread) and next(unread_pages(self._log, share.cursor, share.ends), None) is None
