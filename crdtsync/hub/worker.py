@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Any
 
 from crdtsync import errors
-from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connector_faults import ConnectorBug, describe
+from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Flow
@@ -68,8 +68,7 @@ class Worker:
         if (lender := self.lender()) is not None:
             return lender.connector
         if self._connector is None:
-            self._connector = connector_with_state(self.pipeline.config, self.system, self.pipeline.state)
-            self._connector.has_record = self._has_record
+            self._connector = connect(self.pipeline.config, self.system, self.pipeline.state, self._has_record)
         return self._connector
 
     def _has_record(self, flow: Flow, key: str) -> bool:

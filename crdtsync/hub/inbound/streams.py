@@ -17,6 +17,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.generated_keys import note_generated_keys
 from crdtsync.hub.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
@@ -58,6 +59,7 @@ class PageReader:
             self._unstored = None
         if method == "stream" and worker.connector.can("transaction"):
             self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
+        note_generated_keys(self._store, worker.connector)
         pages: Iterator[Page] = getattr(worker.connector, method)(position)
         asked = time.time()
         try:

@@ -14,6 +14,7 @@ from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub import state
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
 from crdtsync.hub.outbound.change_delivery import ChangeDelivery
@@ -53,6 +54,7 @@ class Hub:
         self.node, self.config, self.pipeline = node, config, Pipeline(node, config, spans_for(config, node.name))
         self.pipeline.stop_merging()
         reconfiguration.check(self.pipeline)
+        store_origins(config, self.pipeline.state)
         self._roles = Roles(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending

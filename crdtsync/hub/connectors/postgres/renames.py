@@ -7,6 +7,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.postgres.database import Transaction
+from crdtsync.hub.connectors.postgres.ids import advance_sequences
 from crdtsync.hub.connectors.postgres.writer import Stored, Writer
 from crdtsync.hub.connectors.sql import KEY_TAKEN, quote, quoted
 
@@ -38,6 +39,7 @@ class Renamer(Writer):
             self._mark(transaction, batch)
         names = ", ".join(map(self.db.literal, self.keys))
         copies = not self.reads_back and transaction.query(IS_FIXED.format(oid=self.table.oid, names=names))[0][0]
+        advance_sequences(self.db, self.flow.resource, [self.writes[index] for index in batch])
         stored: Stored = {}
         results = {}
         for index in batch:

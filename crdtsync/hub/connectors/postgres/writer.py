@@ -20,8 +20,10 @@ from psycopg2 import errors
 from crdtsync.hub import compiled
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.numbering import ROW_EXISTS
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Database, Transaction
+from crdtsync.hub.connectors.postgres.ids import advance_sequences
 from crdtsync.hub.connectors.postgres.pgoutput import MARK
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
@@ -145,11 +147,16 @@ class Writer:
         if live and self.by_index:
             transaction.add(BY_INDEX)
         stored: Stored = {}
-        new = self._new(transaction, live) if self.simple and self.flow.creates else set()
+        guarded = [index for index in live if writes[index].only_new]
+        new = self._new(transaction, live if self.simple and self.flow.creates else guarded)
+        stale = {index: Result("stale", ROW_EXISTS) for index in guarded if index not in new}
+        live = [index for index in live if index not in stale] if stale else live
         present = self._update(transaction, [index for index in live if index not in new], stored)
-        if self.flow.creates:
-            self._insert(transaction, [index for index in live if index not in present], new, stored)
-        return self._results(transaction, live, stored) if self.reads_back and live else {}
+        if self.flow.creates and (absent := [index for index in live if index not in present]):
+            advance_sequences(self.db, self.flow.resource, [writes[index] for index in absent])
+            self._insert(transaction, absent, new if self.simple else set(), stored)
+        results = self._results(transaction, live, stored) if self.reads_back and live else {}
+        return results | stale if stale else results
 
     def _mark(self, transaction: Transaction, batch: list[int]) -> None:
         """Tell the stream which rows the hub writes in this transaction."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.numbering import ROW_EXISTS
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.connectors.sqlite import values
@@ -69,6 +70,8 @@ class Writer:
             old, is_taken = self._find(write, write.key_data)
             if is_taken:
                 return self._owners.refusal(write)
+            if write.only_new and old is not None:
+                return Result("stale", ROW_EXISTS)
             self._apply(write, old)
         except (sqlite3.IntegrityError, sqlite3.DataError, UnicodeError) as error:
             if not self._db.connection.in_transaction:

@@ -58,6 +58,11 @@ def detour(item: Item, columns: dict[str, Any]) -> Item:
     return Item(first, item.values)
 
 
+def sequel(item: Item) -> Item:
+    """The real write, whose row the detour may have created."""
+    return Item(dataclasses.replace(item.write, only_new=False), item.values)
+
+
 def _spare(wanted: Any, attempt: int) -> Any:
     """A random value that the column may take, or None."""
     if isinstance(wanted, str):

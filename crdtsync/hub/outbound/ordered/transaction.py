@@ -47,6 +47,7 @@ class Part:
     repeated: set[str] = field(default_factory=set)  # of those, the ones that stand for no new change
     items: list[Item] = field(default_factory=list)
     results: dict[str, Result] = field(default_factory=dict)
+    detoured: set[str] = field(default_factory=set)  # the keys of the rows that have got preliminary values
     no_detour: set[str] = field(default_factory=set)
 
     def refused(self) -> list[Item]:
@@ -172,7 +173,7 @@ class Transaction:
     def _write_in_order(self) -> None:
         self._written = 0
         for part in self.parts.values():
-            part.results = {}
+            part.results, part.detoured = {}, set()
         self._write_rows(self._items())
         refused = self._refused()
         if parents := self._add_parents(refused):
@@ -202,6 +203,8 @@ class Transaction:
         size = part.member.size
         for start in range(0, len(items), size):
             batch = items[start : start + size]
+            if part.detoured:
+                batch = [detours.sequel(item) if item.write.key in part.detoured else item for item in batch]
             results = part.member.send(batch)
             part.results.update(zip([item.write.key for item in batch], results, strict=True))
             self._written += [result.status for result in results].count("ok")
@@ -222,23 +225,23 @@ class Transaction:
         refused = self._refused()
         if sum(map(len, refused.values())) < 2:
             return
-        taken = {flow: self._send_detours(self.parts[flow], items) for flow, items in refused.items()}
-        if not any(taken.values()):
+        for flow, items in refused.items():
+            self._send_detours(self.parts[flow], items)
+        if not any(part.detoured for part in self.parts.values()):
             return
         self._write_rows(refused)
         self._delete_rows(refused)
         self._repeat()
-        failed = {
-            flow: {key for key in keys if self.parts[flow].results[key].status != "ok"} for flow, keys in taken.items()
-        }
-        for flow, keys in failed.items():
-            self.parts[flow].no_detour |= keys
-        if any(failed.values()):
+        is_dead_end = False
+        for part in self.parts.values():
+            if failed := {key for key in part.detoured if part.results[key].status != "ok"}:
+                part.no_detour |= failed
+                is_dead_end = True
+        if is_dead_end:
             raise _DeadEnd
 
-    def _send_detours(self, part: Part, items: list[Item]) -> set[str]:
-        """Returns the keys of the rows that have got preliminary values."""
-        flow, taken = part.member.flow.name, set[str]()
+    def _send_detours(self, part: Part, items: list[Item]) -> None:
+        flow = part.member.flow.name
         table, items = self._tables[flow], [item for item in items if item.write.key not in part.no_detour]
         # Spare values cannot help against a foreign key, and each attempt is costly.
         in_the_way = [item for item in items if "foreign key" not in part.results[item.write.key].reason.lower()]
@@ -248,10 +251,9 @@ class Transaction:
             for item in in_the_way if attempt else items:
                 columns = detours.without_cyclic_references(item, flow, self._tables)
                 columns |= detours.without_unique_values(item, table, unique_keys, attempt)
-                if columns and item.write.key not in taken:
+                if columns and item.write.key not in part.detoured:
                     batch.append(detours.detour(item, columns))
             for start in range(0, len(batch), part.member.size):
                 some = batch[start : start + part.member.size]
                 results = zip(some, part.member.send(some), strict=True)
-                taken.update(item.write.key for item, result in results if result.status == "ok")
-        return taken
+                part.detoured.update(item.write.key for item, result in results if result.status == "ok")
