@@ -68,10 +68,6 @@ class Source:
 
     def _may_have_unseen_gap(self, reader: Route) -> bool:
         """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
-        if "stream" not in self.workers:
-            return False
-        if self.workers["stream"].failures:
-            return True
         interrupted = self._pipeline.unanswered_at.get(reader.link_prefix, 0)
         return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
 
