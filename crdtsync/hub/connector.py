@@ -98,12 +98,13 @@ class Gap:
 
     `lost`: changes are missing from the log, as after a lost slot, a migration or a table that was replaced.
     `emptied`: all rows were removed and a reload may follow, so the hub waits until the resource is quiet.
+    `cascaded`: foreign keys have changed or deleted rows, which the log leaves out.  The deletions wait for nobody.
     `restored`: the system has gone back to an earlier state.  What that has reverted or removed waits for a person.
     The versions of later events, scans and writes must still be higher than all earlier ones.
     """
 
     reason: str  # a sentence for operators, which says what has happened
-    kind: Literal["lost", "emptied", "restored"] = "lost"
+    kind: Literal["lost", "emptied", "cascaded", "restored"] = "lost"
     resource: str = ""  # empty: all of the system's
 
 

@@ -14,7 +14,8 @@ from msgspec import Struct
 from crdtsync.hub import state
 from crdtsync.hub.state import State
 
-GapKind = Literal["lost", "emptied", "restored", "held"]  # see `Gap`.  `held`: the hub has held deletions back
+# See `Gap`.  `held`: the hub has held deletions back.
+GapKind = Literal["lost", "emptied", "cascaded", "restored", "held"]
 
 
 class OpenGap(Struct):

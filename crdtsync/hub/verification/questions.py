@@ -22,6 +22,7 @@ class Questions:
         self._store, self._side, self._flow, self._gap, self._earlier = store, side, side.flow, gap, earlier
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
         self.is_restore = "restored" in self._kinds
+        self.is_cascade = self._kinds == ["cascaded"]  # the database has deleted the rows, as it was told to
         self.answer: Answer = ""
         if earlier is not None and earlier.gap == self._gap_id:
             winner = flow_conflicts.winner_of(store, earlier.conflict)
@@ -38,7 +39,7 @@ class Questions:
         flow, earlier = self._flow, self._earlier
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
-        is_many = len(keys) > flow.deletes_max or "held" in self._kinds
+        is_many = (len(keys) > flow.deletes_max and not self.is_cascade) or "held" in self._kinds
         needs_a_person = is_many or not is_proven or self._has_changed or earlier is not None
         if not self.is_restore and not (flow.deletes and needs_a_person):
             return "follow"

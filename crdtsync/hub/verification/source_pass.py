@@ -185,7 +185,8 @@ class SourcePass(Pass):
 
     def _judge_vanished(self, vanished: dict[str, Vanished]) -> None:
         comparison, tally, flow = self._comparison, self.tally, self._flow
-        is_proven = comparison.read > 0 and not comparison.may_be_keyless() and self._job.connector.proves_absence(flow)
+        is_plausible = comparison.read > 0 or self._questions.is_cascade
+        is_proven = is_plausible and not comparison.may_be_keyless() and self._job.connector.proves_absence(flow)
         answer = self._questions.about_vanished(list(vanished), is_proven=is_proven)
         if answer == "keep":
             for keys in chunks(vanished, KEYS_AT_ONCE):
