@@ -227,6 +227,8 @@ def _warnings(found: Row, beats: dict[str, Row]) -> list[str]:
         warnings.append(
             f"The hub keeps its old format until these nodes run it with this version of crdtsync: {awaited}."
         )
+    for beat in (beat for beat in beats.values() if beat["state"] == "running"):
+        warnings += [text for worker in beat["workers"].values() for text in worker.get("warnings", ())]
     if paused := dict.fromkeys(row["name"] for row in found["flows"] if row["state"] == "paused"):
         warnings.append(f"Paused: {', '.join(paused)}.")
     if found["overdue_conflicts"]:
