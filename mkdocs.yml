@@ -53,6 +53,7 @@ nav:
       - guide/hub-operations.md
       - guide/hub-verification.md
       - guide/hub-history.md
+      - guide/hub-changes.md
       - guide/hub-large-values.md
       - guide/connectors.md
       - guide/console.md
@@ -89,6 +90,7 @@ nav:
           - reference/connectors/sqs.md
           - reference/connectors/redis.md
           - reference/connectors/opensearch.md
+          - reference/connectors/neo4j.md
           - reference/connectors/files.md
       - Formats:
           - reference/data-format.md

@@ -21,6 +21,7 @@ BUILT_IN = {
     "redis": ("crdtsync.hub.connectors.redis:Redis", "redis"),
     "opensearch": ("crdtsync.hub.connectors.opensearch:OpenSearch", "opensearch"),
     "elasticsearch": ("crdtsync.hub.connectors.opensearch:OpenSearch", "opensearch"),
+    "neo4j": ("crdtsync.hub.connectors.neo4j:Neo4j", "neo4j"),
     "files": ("crdtsync.hub.connectors.files:Files", "files"),
 }
 ENTRY_POINTS = "crdtsync.connectors"

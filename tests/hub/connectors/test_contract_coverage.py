@@ -14,6 +14,7 @@ NOT_APPLICABLE = {
     "debezium": dict.fromkeys([SinkContract, TwoWayContract], "Debezium is only read."),
     "opensearch": ONLY_WRITTEN,
     "elasticsearch": ONLY_WRITTEN,
+    "neo4j": dict.fromkeys([SourceContract, TwoWayContract], "A graph is only written."),
     "kafka": {TwoWayContract: OWN_MESSAGES},
     "rabbitmq": {TwoWayContract: OWN_MESSAGES},
     "sqs": {TwoWayContract: OWN_MESSAGES},

@@ -38,7 +38,7 @@ def flow(entity, keys=""):
 
 
 def system(url, settings=""):
-    return f'[systems.graph]\ntype = "crdtsync.hub.connectors.neo4j:Neo4j"\nurl = "{url}"\n{settings}\n'
+    return f'[systems.graph]\ntype = "neo4j"\nurl = "{url}"\n{settings}\n'
 
 
 def login(password=PASSWORD, database=DATABASE):
