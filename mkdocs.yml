@@ -80,6 +80,7 @@ nav:
       - reference/http-api.md
       - Connectors:
           - reference/connectors/postgres.md
+          - reference/connectors/mysql.md
           - reference/connectors/sqlite.md
           - reference/connectors/shopify.md
           - reference/connectors/woocommerce.md

@@ -10,6 +10,8 @@ from crdtsync.hub.connector import Connector
 # type -> (class, extra that has its client library).  They work from a source tree, which has no entry points.
 BUILT_IN = {
     "postgres": ("crdtsync.hub.connectors.postgres:Postgres", "postgres"),
+    "mysql": ("crdtsync.hub.connectors.mysql:MySQL", "mysql"),
+    "mariadb": ("crdtsync.hub.connectors.mysql:MySQL", "mysql"),
     "sqlite": ("crdtsync.hub.connectors.sqlite:SQLite", "hub"),
     "shopify": ("crdtsync.hub.connectors.shopify:Shopify", "shopify"),
     "woocommerce": ("crdtsync.hub.connectors.woocommerce:WooCommerce", "woocommerce"),

@@ -7,7 +7,12 @@ import pytest
 from crdtsync.hub.connectors import BUILT_IN
 from crdtsync.testing.connectors import SinkContract, SourceContract, TwoWayContract
 
-MODULES = {"shopify": "shopify_hub", "woocommerce": "woocommerce_hub", "elasticsearch": "opensearch"}
+MODULES = {
+    "shopify": "shopify_hub",
+    "woocommerce": "woocommerce_hub",
+    "elasticsearch": "opensearch",
+    "mariadb": "mysql",
+}
 OWN_MESSAGES = "The hub would consume its own messages, so it refuses to read and write one resource."
 ONLY_WRITTEN = dict.fromkeys([SourceContract, TwoWayContract], "An index is only written.")
 NOT_APPLICABLE = {

@@ -10,7 +10,7 @@ from crdtsync.hub.connectors import BUILT_IN, connector_class
 PAGES = Path(__file__).parents[3] / "docs/reference/connectors"
 
 
-@pytest.mark.parametrize("name", sorted(BUILT_IN.keys() - {"elasticsearch"}))
+@pytest.mark.parametrize("name", sorted(BUILT_IN.keys() - {"elasticsearch", "mariadb"}))
 def test_every_key_is_described_on_its_page(name):
     connector, page = connector_class(name), (PAGES / f"{name}.md").read_text()
     rows = [line for line in page.splitlines() if line.startswith("| `")]

@@ -40,6 +40,7 @@ from typing import Any
 import psycopg2
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connectors import table_modes
 from crdtsync.hub.connectors.postgres import checks
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
@@ -50,11 +51,11 @@ from crdtsync.hub.connectors.postgres.position import Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.renames import Renamer
 from crdtsync.hub.connectors.postgres.replication import Replication
-from crdtsync.hub.connectors.postgres.rows import passes_as_it_is
 from crdtsync.hub.connectors.postgres.settings import Options, Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS, Writer
 from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.connectors.table_sources import columns_with_json_null
 from crdtsync.hub.spec import Flow, System
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
@@ -82,7 +83,7 @@ class Postgres(Connector):
         return bool(flow.options.mode != "history")
 
     def validate(self) -> list[Problem]:
-        return list(checks.validate(self.flows))
+        return list(table_modes.validate(self.flows))
 
     def check(self) -> list[Problem]:
         with unavailable_on_error():
@@ -144,10 +145,7 @@ class Postgres(Connector):
         self._passes, self._recognised = {}, set()
 
     def _json_nulls(self, resource: str, columns: list[str]) -> list[str]:
-        readers = [flow for flow in self.publication.flows if flow.resource == resource]
-        if not (readers and all(map(self.keeps_json_null, readers))):
-            return []
-        return [name for name in columns if all(passes_as_it_is(flow, name) for flow in readers)]
+        return columns_with_json_null(self.flows, resource, columns, self.keeps_json_null)
 
     def _offset_for(self, flow: Flow) -> int | None:
         """What versions add to this server's LSNs; None if no flow reads the table, whose rows then need none."""

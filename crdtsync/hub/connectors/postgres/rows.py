@@ -12,12 +12,12 @@ from decimal import Decimal
 from functools import cached_property
 from typing import Any
 
-from crdtsync.hub import compiled, expressions
+from crdtsync.hub import compiled
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Relation
-from crdtsync.hub.connectors.postgres.settings import Options
+from crdtsync.hub.connectors.table_sources import TableSource
 from crdtsync.hub.packed import PackedEvent
 from crdtsync.hub.spec import Flow
 
@@ -41,50 +41,30 @@ def _needs_whole_rows(flow: Flow) -> bool:
     return bool(flow.where or flow.transform or flow.movements or not flow.backfill or computes)
 
 
-def passes_as_it_is(flow: Flow, column: str) -> bool:
-    """Whether nothing computes with the value of a column on its way to the record."""
-    if flow.transform or flow.movements or column in sql.key_columns(flow):
-        return False
-    reading = {field: path for field, path in flow.map.items() if sql.used_by(path, [column])}
-    if any(expressions.plain_path(path) != (column,) for path in reading.values()):
-        return False
-    fields = [flow.fields[name] for name in (reading if flow.map else [column]) if name in flow.fields]
-    return all(
-        field.merge in ("lww", "fww", "rank", "manual") and not (field.pii or field.references or field.review_above)
-        for field in fields
-    )
-
-
-class Source:
-    """How the flows of one resource read its table."""
-
+class Source(TableSource):
     def __init__(self, resource: str, table: Relation, flows: Sequence[Flow]) -> None:
-        readers = [flow for flow in flows if flow.inbound and flow.resource == resource]
-        self.resource, self.table = resource, table
-        self.keys = list(dict.fromkeys(name for flow in readers for name in sql.key_columns(flow)))
+        super().__init__(resource, flows)
+        self.table, readers = table, self.readers
         mapped = {name for flow in readers for _, name in sql.missing_columns(flow, ())}
         self.replicated = {name for name, column in table.columns.items() if name in mapped and not column.generated}
-        self.outbox: Options | None = next((f.options for f in readers if f.options.mode == "outbox"), None)
         # A deletion reports only the replica identity.  If that is not the key, the hub finds the record by alias.
         self.alias = [] if self.outbox or set(self.keys) <= set(table.identity) else table.identity
         unique = [index for index in table.indexes if index.unique and set(index.columns) <= set(self.keys)]
         self.always_unique = any(index.immediate for index in unique)
         self.unique_at_commit = bool(unique) and not self.always_unique and not self.outbox
-        self._shares_keys = not unique and any(flow.where or flow.transform for flow in readers)
+        self._shares_keys = not unique and self.leaves_rows_out
         self.plain = not (self.outbox or self.alias or self.unique_at_commit or self._shares_keys)
-        self.restores = 0  # of the server.  After one, an outbox may hand out the same ids again
-        self._readers = readers
 
     @cached_property
     def used(self) -> set[str]:
         """The columns that the flows read."""
-        return {name for flow in self._readers for name in sql.used_columns(flow, self.table.columns)}
+        return {name for flow in self.readers for name in sql.used_columns(flow, self.table.columns)}
 
     @cached_property
     def needed(self) -> set[str]:
         """The columns that must be read from the table if a change lacks them."""
         columns = self.table.columns
-        whole = [flow for flow in self._readers if _needs_whole_rows(flow)]
+        whole = [flow for flow in self.readers if _needs_whole_rows(flow)]
         generated = {name for name in self.used if columns[name].generated}
         return generated.union(*(sql.used_columns(flow, columns) for flow in whole))
 
@@ -103,14 +83,8 @@ class Source:
         if self.alias:
             event.ref = f"{self.resource}:{[str(data.get(name)) for name in self.alias]}"
             event.aliases = [event.ref]
-        if outbox := self.outbox:
-            name = data.get(outbox.id_column)
-            event.id = "" if name is None else f"{self.resource}:{name}"
-            event.correlation = str(data.get(outbox.correlation_column) or event.id)
-            if event.id and self.restores:
-                event.id += f"@{self.restores}"
-            event.type = str(data.get(outbox.type_column) or "")
-            event.deleted = event.type in outbox.delete_types
+        if self.outbox:
+            self.read_outbox_row(event, self.outbox)
         return event
 
     def read(self, rows: Iterable[Sequence[Any]], version: int, *, own: bool = False) -> list[Event]:
