@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Annotated, Literal
+from typing import Annotated
 
 import psycopg2
 from msgspec import Meta
@@ -12,8 +12,11 @@ from psycopg2.extensions import parse_dsn
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.connectors.table_modes import Options
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
+
+__all__ = ["Options", "Settings"]
 
 
 class Settings(Table, kw_only=True):
@@ -62,33 +65,3 @@ class Settings(Table, kw_only=True):
                 "`dsn` allows plaintext beyond this machine. Add sslmode=verify-full (or require) to it, "
                 "or set insecure = true"
             )
-
-
-class Options(Table, kw_only=True):
-    mode: Annotated[
-        Literal["table", "outbox", "history"],
-        about('`"outbox"` for an inbound flow, or `"history"` for an outbound one.'),
-    ] = "table"
-    id_column: Annotated[str, about("Outbox: the event id, for deduplication.")] = "id"
-    type_column: Annotated[str, about("Outbox: the event type. The column is optional.")] = "type"
-    correlation_column: Annotated[str, about("Outbox: the correlation id. The column is optional.")] = "correlation_id"
-    order_column: Annotated[
-        str, about("Outbox: the order in which a backfill replays the rows.", default="the primary key")
-    ] = ""
-    delete_types: Annotated[list[str], about("Outbox: the event types that delete the record.")] = []
-    valid_from_column: Annotated[str, about("History: the start of a row's period. The hub maintains it.")] = (
-        "valid_from"
-    )
-    valid_to_column: Annotated[str, about("History: the end of a row's period. The hub maintains it.")] = "valid_to"
-    current_column: Annotated[str, about("History: true in a record's current row. The hub maintains it.")] = "current"
-    version_column: Annotated[str, about("History: the record's version. The hub maintains it.")] = "version"
-
-    @property
-    def history_columns(self) -> dict[str, str]:
-        """The columns that the hub maintains in a history table, with their definitions."""
-        return {
-            self.valid_from_column: "timestamptz",
-            self.valid_to_column: "timestamptz",
-            self.current_column: "boolean",
-            self.version_column: "bigint",
-        }

@@ -1,0 +1,58 @@
+"""What the inbound flows of a table ask of its rows, in PostgreSQL and MySQL."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from crdtsync.hub import expressions
+from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.table_modes import Options
+from crdtsync.hub.spec import Flow
+
+
+class TableSource:
+    """How the flows of one resource read its table."""
+
+    def __init__(self, resource: str, flows: Sequence[Flow]) -> None:
+        self.resource = resource
+        self.readers = readers = [flow for flow in flows if flow.inbound and flow.resource == resource]
+        self.keys = list(dict.fromkeys(name for flow in readers for name in sql.key_columns(flow)))
+        self.outbox: Options | None = next((f.options for f in readers if f.options.mode == "outbox"), None)
+        self.leaves_rows_out = any(flow.where or flow.transform for flow in readers)
+        self.restores = 0  # of the server.  After one, an outbox may hand out the same ids again
+
+    def read_outbox_row(self, event: Event, outbox: Options) -> None:
+        """Add what the row says about the event."""
+        data = event.data
+        name = data.get(outbox.id_column)
+        event.id = "" if name is None else f"{self.resource}:{name}"
+        event.correlation = str(data.get(outbox.correlation_column) or event.id)
+        if event.id and self.restores:
+            event.id += f"@{self.restores}"
+        event.type = str(data.get(outbox.type_column) or "")
+        event.deleted = event.type in outbox.delete_types
+
+
+def columns_with_json_null(
+    flows: Sequence[Flow], resource: str, columns: Iterable[str], keeps_json_null: Callable[[Flow], bool]
+) -> list[str]:
+    """Those of a table's JSON columns in which JSON's null is read as `JSON_NULL`."""
+    readers = [flow for flow in flows if flow.inbound and flow.resource == resource]
+    if not (readers and all(map(keeps_json_null, readers))):
+        return []
+    return [name for name in columns if all(passes_as_it_is(flow, name) for flow in readers)]
+
+
+def passes_as_it_is(flow: Flow, column: str) -> bool:
+    """Whether nothing computes with the value of a column on its way to the record."""
+    if flow.transform or flow.movements or column in sql.key_columns(flow):
+        return False
+    reading = {field: path for field, path in flow.map.items() if sql.used_by(path, [column])}
+    if any(expressions.plain_path(path) != (column,) for path in reading.values()):
+        return False
+    fields = [flow.fields[name] for name in (reading if flow.map else [column]) if name in flow.fields]
+    return all(
+        field.merge in ("lww", "fww", "rank", "manual") and not (field.pii or field.references or field.review_above)
+        for field in fields
+    )
