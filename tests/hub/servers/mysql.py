@@ -15,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 import pytest
 
 from tests.hub.servers import Server, absent, installed, program
+from tests.system.integration.waiting import until
 
 try:
     import pymysql
@@ -63,6 +64,26 @@ def execute(url, statement, parameters=None):
             rows = list(cursor.fetchall()) if cursor.description else rows
             if not cursor.nextset():
                 return rows
+
+
+def purge_log(url):
+    """Remove all of the binary log.  The server keeps a file while a replica reads it, or a recovery could need it."""
+    for session, *_ in execute(url, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'"):
+        end_session(url, session)
+    execute(url, "FLUSH LOCAL BINARY LOGS")
+
+    def is_purged():
+        execute(url, f"PURGE BINARY LOGS TO '{execute(url, 'SHOW BINARY LOGS')[-1][0]}'")
+        return len(execute(url, "SHOW BINARY LOGS")) == 1
+
+    until(is_purged, 30)
+
+
+def end_session(url, session):
+    try:
+        execute(url, f"KILL {session}")
+    except pymysql.MySQLError:  # it has just ended
+        pass
 
 
 class _Server(Server):
@@ -132,10 +153,7 @@ class _Server(Server):
     def drop_database(self, name):
         """The sessions that still use it end first, since their locks would hold that up."""
         for (session,) in execute(self.url(), "SELECT id FROM information_schema.processlist WHERE db = %s", (name,)):
-            try:
-                execute(self.url(), f"KILL {session}")
-            except pymysql.MySQLError:  # it has just ended
-                pass
+            end_session(self.url(), session)
         execute(self.url(), f"SET foreign_key_checks = 0; DROP DATABASE IF EXISTS {name}")
 
 

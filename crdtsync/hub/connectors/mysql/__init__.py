@@ -1,0 +1,151 @@
+"""MySQL 8 and MariaDB 10.5 or later: snapshots and the binary log in, upserts and history tables out.
+
+| modules                                            | job                                                        |
+|----------------------------------------------------|------------------------------------------------------------|
+| `settings`, `database`                             | the keys of the hub file; connections and transactions     |
+| `tables`, `schema`                                 | what the server says about a table                         |
+| `catalogue`, `dialect`, `ids`                      | describe and create tables, in shared terms; local ids     |
+| `values`, `charsets`, `keys`, `rows`               | values in SQL, rows as events, and their versions          |
+| `gtids`, `transactions`, `position`, `horizon`     | places in the log                                          |
+| `binlog`, `table_maps`, `row_events`, `statements` | the replica's connection, and its events                   |
+| `cells`, `decimals`, `binary_json`                 | values in the log                                          |
+| `decoder`, `layouts`, `completion`                 | turn that into the hub's events, or into gaps              |
+| `cascades`, `referrers`                            | work out what foreign keys do, which is not logged         |
+| `lineage`                                          | tells a restart from a purged log, a failover or a restore |
+| `watch`, `replication`                             | the tables that are followed; the stream                   |
+| `snapshot`, `epoch`                                | scans and checksums; when a target may have lost rows      |
+| `writer`, `renames`, `history`, `refusals`         | writes                                                     |
+| `marks`                                            | tells the stream which writes are the hub's                |
+| `requirements`, `checks`                           | what the hub needs, and `crdtsync hub check`               |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
+from crdtsync.hub.connectors import table_modes
+from crdtsync.hub.connectors.mysql import horizon, lineage
+from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
+from crdtsync.hub.connectors.mysql.checks import Checker
+from crdtsync.hub.connectors.mysql.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.mysql.epoch import Epochs
+from crdtsync.hub.connectors.mysql.history import HistoryWriter
+from crdtsync.hub.connectors.mysql.ids import Inserter, MySQLNumbering
+from crdtsync.hub.connectors.mysql.marks import Marks
+from crdtsync.hub.connectors.mysql.position import Position
+from crdtsync.hub.connectors.mysql.renames import Renamer
+from crdtsync.hub.connectors.mysql.replication import Replication
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.settings import Settings
+from crdtsync.hub.connectors.mysql.snapshot import Snapshot
+from crdtsync.hub.connectors.mysql.writer import Writer
+from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.spec import Flow, System
+
+RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
+
+AnyWriter = TypeVar("AnyWriter", bound=Writer)
+
+
+class MySQL(Connector):
+    Settings = Settings
+    Options = table_modes.Options
+    marks_own_writes = True
+    scans_cheaply = True
+    has_json_null = True
+
+    def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
+        super().__init__(system, flows, folder)
+        self._db, self._mark = Database(self.settings, folder), self.settings.mark or system.name
+        self._schema = Schema(self._db, flows, lambda flow: self.keeps_json_null(flow))  # the hub sets that later
+        self._marks, self._epochs = Marks(self._schema, self._mark), Epochs(self._schema)
+
+    @classmethod
+    def renames_in_place(cls, flow: Flow) -> bool:
+        return bool(flow.options.mode != "history")
+
+    def validate(self) -> list[Problem]:
+        return list(table_modes.validate(self.flows))
+
+    def check(self) -> list[Problem]:
+        with unavailable_on_error():
+            return list(Checker(self._schema).problems())
+
+    def catalogue(self) -> MySQLCatalogue:
+        return MySQLCatalogue(self._schema)
+
+    def numbering(self) -> MySQLNumbering:
+        return MySQLNumbering(self._schema, self._offset_for, partial(self._writer, Inserter))
+
+    def stream(self, position: Any) -> Iterator[Page]:
+        with unavailable_on_error(), closing(Replication(self._schema, self._mark, position)) as replication:
+            yield from replication.follow()
+
+    def lists_records(self, flow: Flow) -> bool:
+        return bool(flow.options.mode != "outbox")
+
+    def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
+        with unavailable_on_error():
+            yield from self._snapshot(flow).scan(position)
+
+    def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
+        with unavailable_on_error():
+            return self._snapshot(flow).read_range(after, until, known)
+
+    def data_epoch(self, flow: Flow) -> str:
+        with unavailable_on_error():
+            return self._epochs.of(flow.resource)
+
+    def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        kind = Renamer if writes and writes[0].previous is not None else Writer
+        with self._writer(HistoryWriter if flow.options.mode == "history" else kind, flow) as writer:
+            return writer.write(writes)
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        with unavailable_on_error():
+            self._marks.prepare()
+            with self._db.transaction():
+                yield
+
+    def close(self) -> None:
+        self._db.close()
+
+    def _snapshot(self, flow: Flow) -> Snapshot:
+        return Snapshot(self._db, flow, self._schema.source(flow.resource), self._offset_for(flow))
+
+    @contextmanager
+    def _writer(self, kind: type[AnyWriter], flow: Flow) -> Iterator[AnyWriter]:
+        """Within a transaction, in which the flow's table is marked."""
+        with unavailable_on_error():
+            writer = kind(self._schema, flow, self._offset_for(flow), RowOwners(self, flow))
+            with nullcontext() if self._db.in_transaction else self.transaction():
+                self._marks.put(flow.resource)
+                yield writer
+
+    def _offset_for(self, flow: Flow) -> int | None:
+        """What versions add to the count of transactions; None if no flow reads the table, whose rows need none."""
+        if not self._schema.is_read(flow.resource):
+            return None
+        offset = 0
+
+        def is_recognised() -> bool:
+            nonlocal offset
+            if not (stored := self.stream_position()):
+                return True
+            position = Position.load(stored)
+            offset = position.offset
+            is_same = position.server == self._db.server.identity
+            return is_same and horizon.has_applied(self._db, lineage.transactions_of(position))
+
+        if not horizon.comes_true(is_recognised, RECOGNITION_SECONDS):
+            raise Unavailable(
+                f"The server may have been restored or replaced. The table {flow.resource} waits until the hub has "
+                f"read its log: see that the hub runs, and that no inbound flow of {self.system.name} is paused."
+            )
+        return offset

@@ -1,0 +1,244 @@
+"""Connections to MySQL or MariaDB, and transactions on them."""
+
+from __future__ import annotations
+
+import math
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import pymysql
+from pymysql.constants import CLIENT
+from pymysql.converters import escape_string
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.mysql.settings import Address, Settings
+
+CONNECT_SECONDS = 10
+SOCKET_MARGIN = 2  # s that the server gets to report its own timeout
+SCRIPT_CHARACTERS = 200_000  # of the statements in one round trip; four bytes each fit the smallest usual packet limit
+MARIADB_MIN, MYSQL_MIN = (10, 5), (8, 0)  # their logs name the columns
+# Strict, so that no value is cut off.  Zero dates and the id 0 are stored as they are, since a source may have them.
+SQL_MODE = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION"
+SESSION = f"""
+    SET sql_mode = '{SQL_MODE}', time_zone = '+00:00', sql_quote_show_create = 1, sql_safe_updates = 0,
+        sql_auto_is_null = 0, sql_select_limit = 18446744073709551615, foreign_key_checks = 1, unique_checks = 1,
+        completion_type = 0, net_write_timeout = 3600, wait_timeout = 86400, innodb_lock_wait_timeout = {{seconds}},
+        lock_wait_timeout = {{seconds}};
+    SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED
+"""
+DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
+
+
+@dataclass(frozen=True)
+class Server:
+    is_mariadb: bool
+    version: tuple[int, ...]
+    identity: str  # differs between a primary and its replicas
+    ignores_case: bool  # in the names of tables
+    packet_max: int  # bytes in one statement
+
+    @property
+    def product(self) -> str:
+        return "MariaDB" if self.is_mariadb else "MySQL"
+
+
+def quote(name: str) -> str:
+    """An identifier."""
+    return "`" + name.replace("`", "``") + "`"
+
+
+def quoted(names: Iterable[str]) -> str:
+    return ", ".join(map(quote, names))
+
+
+def text_literal(text: str) -> str:
+    return f"'{escape_string(text)}'"
+
+
+def table_name(resource: str) -> str:
+    """A resource, `table` or `database.table`, in SQL."""
+    return ".".join(map(quote, resource.split(".", 1)))
+
+
+def in_groups(texts: Iterable[str]) -> Iterator[list[str]]:
+    """As many in each as can be sent at once.  A longer text is alone."""
+    group: list[str] = []
+    size = 0
+    for text in texts:
+        if group and size + len(text) > SCRIPT_CHARACTERS:
+            yield group
+            group, size = [], 0
+        group.append(text)
+        size += len(text)
+    if group:
+        yield group
+
+
+def error_number(error: pymysql.MySQLError) -> int:
+    return error.args[0] if error.args and isinstance(error.args[0], int) else 0
+
+
+def error_text(error: pymysql.MySQLError) -> str:
+    return " ".join(str(error.args[-1] if error.args else "").split()).rstrip(".") or "the connection is closed"
+
+
+@contextmanager
+def unavailable_on_error() -> Iterator[None]:
+    try:
+        yield
+    except pymysql.MySQLError as error:
+        advice = " `crdtsync hub check` shows what to change." if error_number(error) in DENIED else ""
+        raise Unavailable(f"MySQL: {error_text(error)}.{advice}") from None
+    except sqlite3.OperationalError as error:
+        raise Unavailable(f"The temporary index of foreign keys has failed: {error}. Make room in TMPDIR.") from None
+    except OSError as error:
+        raise Unavailable(f"MySQL: the connection has failed: {error}.") from None
+
+
+class Database:
+    """One connection in autocommit mode, opened on first use."""
+
+    def __init__(self, settings: Settings, folder: Path) -> None:
+        self.settings, self._folder = settings, folder
+        self.address = Address.parse(settings.url)
+        self._connection: Any = None
+        self._depth = 0  # of `transaction`
+
+    def another(self) -> Database:
+        """With a connection of its own, which the caller closes."""
+        return Database(self.settings, self._folder)
+
+    @property
+    def connection(self) -> Any:
+        if self._connection is None:
+            self._connection = self._connect()
+            try:
+                self._start_session()
+            except BaseException:
+                self.close()
+                raise
+        return self._connection
+
+    def _connect(self) -> Any:
+        address, timeout = self.address, self.settings.timeout + SOCKET_MARGIN
+        try:
+            context = address.tls_context(self._folder)
+        except OSError as error:
+            raise Unavailable(f"A file that `ssl-ca`, `ssl-cert` or `ssl-key` names is unusable: {error}.") from None
+        return pymysql.connect(
+            host=address.host,
+            port=address.port,
+            unix_socket=address.file("socket", self._folder),
+            user=address.user or None,
+            password=(self.settings.password or address.password).encode(),
+            database=address.database,
+            charset="utf8mb4",
+            autocommit=True,
+            ssl=context,
+            ssl_disabled=address.ssl_mode == "DISABLED",
+            client_flag=CLIENT.MULTI_STATEMENTS,
+            connect_timeout=min(CONNECT_SECONDS, timeout),
+            read_timeout=timeout,
+            write_timeout=timeout,
+            program_name="crdtsync",
+        )
+
+    def _start_session(self) -> None:
+        server, timeout = self.server, self.settings.timeout
+        least = MARIADB_MIN if server.is_mariadb else MYSQL_MIN
+        if server.version < least:
+            found = ".".join(map(str, server.version))
+            raise Unavailable(f"The server is {server.product} {found}. Use {least[0]}.{least[1]} or later.")
+        if server.is_mariadb:
+            own = f"SET max_statement_time = {float(timeout)}"
+        else:
+            own = f"SET max_execution_time = {math.ceil(timeout * 1000)}, information_schema_stats_expiry = 0"
+        self.run([SESSION.format(seconds=max(math.ceil(timeout), 1)), own])
+
+    @cached_property
+    def server(self) -> Server:
+        query = "SELECT VERSION(), @@server_id, @@lower_case_table_names, @@max_allowed_packet"
+        ((version, server_id, ignores_case, packet_max),) = self.query(query)
+        is_mariadb = "mariadb" in version.lower()
+        numbers = tuple(int(part) for part in version.split(".")[:2])
+        identity = str(server_id if is_mariadb else self.one("SELECT @@server_uuid"))
+        return Server(is_mariadb, numbers, identity, bool(ignores_case), packet_max)
+
+    def close(self) -> None:
+        connection, self._connection = self._connection, None
+        self.__dict__.pop("server", None)
+        if connection is not None:
+            with suppress(pymysql.MySQLError):
+                connection.close()
+
+    def query(self, statement: str) -> list[Any]:
+        """The rows of one statement, with the client library's values."""
+        with self.connection.cursor() as cursor:
+            cursor.execute(statement)
+            return list(cursor.fetchall())
+
+    def one(self, statement: str) -> Any:
+        rows = self.query(statement)
+        return rows[0][0] if rows else None
+
+    def raw_rows(self, statement: str) -> Iterator[Any]:
+        """Rows of bytes, as they arrive.  The connection is busy until the last: close it to stop sooner."""
+        connection = self.connection
+        decoders, connection.decoders, connection.use_unicode = connection.decoders, {}, False
+        cursor = connection.cursor(pymysql.cursors.SSCursor)
+        try:
+            cursor.execute(statement)
+        finally:
+            connection.decoders, connection.use_unicode = decoders, True
+        result = cursor._result
+        try:
+            yield from iter(cursor.fetchone, None)
+        finally:
+            result.unbuffered_active = False  # or the library would read all the other rows when it is collected
+
+    def run(self, statements: Iterable[str]) -> list[int]:
+        """Execute statements in order, several in each round trip.  Returns the id that each has generated, or 0."""
+        ids = []
+        for script in in_groups(statements):
+            with self.connection.cursor() as cursor:
+                cursor.execute(";".join(script))
+                ids.append(cursor.lastrowid)
+                while cursor.nextset():
+                    ids.append(cursor.lastrowid)
+        return ids
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._depth > 0
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Commits at its end, or rolls back after an exception.  Within another it is a savepoint."""
+        savepoint = f"SAVEPOINT crdtsync{self._depth}" if self._depth else ""
+        self.run([savepoint or "START TRANSACTION"])
+        self._depth += 1
+        try:
+            yield
+        except BaseException:
+            self._roll_back(f"ROLLBACK TO {savepoint}" if savepoint else "ROLLBACK")
+            raise
+        else:
+            self.run([f"RELEASE {savepoint}" if savepoint else "COMMIT"])
+        finally:
+            self._depth -= 1
+
+    def _roll_back(self, statement: str) -> None:
+        """A deadlock has taken the savepoints with it.  Closing keeps later statements from committing one by one."""
+        connection = self.connection
+        try:
+            self.run([statement])
+        except pymysql.MySQLError:
+            with suppress(pymysql.MySQLError):
+                connection.close()
+            if self._depth == 1:
+                self.close()

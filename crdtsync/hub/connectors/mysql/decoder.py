@@ -1,0 +1,352 @@
+"""Turns the events of the binary log into the hub's, one transaction at a time.
+
+Whatever may have changed a followed table without readable rows becomes a gap.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.connectors.mysql import marks, row_events, statements, table_maps
+from crdtsync.hub.connectors.mysql.binlog import FLAGS_AT, HEADER, KIND_AT, Kind
+from crdtsync.hub.connectors.mysql.cascades import Cascades
+from crdtsync.hub.connectors.mysql.row_events import OPERATIONS, TABLE_NUMBER, Row, RowReader
+from crdtsync.hub.connectors.mysql.rows import Source
+from crdtsync.hub.connectors.mysql.statements import Migration, Statement
+from crdtsync.hub.connectors.mysql.table_maps import NAME_AT, Unreadable
+from crdtsync.hub.connectors.mysql.tables import Name
+from crdtsync.hub.connectors.mysql.transactions import BEGINNINGS, Beginning, Tally, beginning_of
+from crdtsync.hub.connectors.mysql.watch import Watch
+
+HELD_EVENTS, HELD_BYTES = 10_000, 8 << 20  # of one transaction.  A larger one is passed on before its commit
+PREPARED_MAX = 100  # XA transactions that are kept until their commit, with HELD_EVENTS and HELD_BYTES in all
+LAYOUTS_MAX = 1000
+# Events that change no row: about files, variables of statements, the text behind rows, and the replication itself.
+WITHOUT_CHANGES = frozenset({3, 4, 5, 9, 11, 13, 14, 15, 17, 27, 28, 29, 35, 36, 37, 41, 160, 161, 163, 164})
+MAY_BE_IGNORED = 0x80  # a flag of an event
+PAST_TENSES = {"CREATE": "created", "DROP": "dropped", "RENAME": "renamed", "TRUNCATE": "truncated"}
+
+
+@dataclass(slots=True)
+class _Layout:
+    """A table at this point of the log."""
+
+    name: Name
+    sources: list[Source]
+    reader: RowReader | None  # None if its rows cannot be read
+    fault: str = ""  # then, why
+    is_marks: bool = False
+    cascades: bool = False  # it takes part in foreign keys that change followed rows
+
+
+class _Change(NamedTuple):
+    """Of a row, as the log has it."""
+
+    layout: _Layout
+    operation: str
+    old: Row | None
+    new: Row
+    own: str  # the resource that the hub was writing
+    checks_keys: bool  # so the foreign keys have acted
+
+
+@dataclass(slots=True)
+class _Transaction:
+    beginning: Beginning
+    version: int  # of its latest event
+    is_open: bool
+    is_xa: bool
+    own: str = ""
+    xid: str = ""
+    changes: list[_Change] = field(default_factory=list)  # held back, since the log may yet take them back
+    size: int = 0  # their bytes
+    passed_on: int = 0  # the number of earlier ones
+    savepoints: dict[str, int] = field(default_factory=dict)  # with the number of changes before each
+    gaps: list[Gap] = field(default_factory=list)
+
+
+class Decoder:
+    def __init__(self, watch: Watch, cascades: Cascades, tally: Tally, mark: str) -> None:
+        self._watch, self._cascades, self._tally, self._mark = watch, cascades, tally, mark.encode()
+        self.events: list[Event] = []
+        self.size = 0  # about their bytes
+        self.incomplete: list[tuple[Source, Event]] = []  # those of them that lack columns
+        self.gaps: list[Gap] = []
+        self._transaction: _Transaction | None = None
+        self._prepared: dict[str, _Transaction] = {}
+        self._by_description: dict[bytes, _Layout | None] = {}
+        self._by_number: dict[bytes, _Layout | None] = {}
+        self._handlers: dict[int, Callable[[bytes], None]] = {
+            **dict.fromkeys(WITHOUT_CHANGES, lambda _: None),
+            **dict.fromkeys(BEGINNINGS, self._begin),
+            **dict.fromkeys(OPERATIONS, self._rows),
+            **dict.fromkeys((Kind.QUERY, Kind.QUERY_COMPRESSED, Kind.EXECUTE_LOAD_QUERY), self._query),
+            Kind.TABLE_MAP: self._table_map,
+            Kind.XID: self._commit,
+            Kind.XA_PREPARE: self._prepare,
+        }
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._transaction is not None
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether a part of the present transaction has been passed on."""
+        transaction = self._transaction
+        return transaction is not None and transaction.passed_on > 0 and not transaction.is_xa
+
+    def look(self) -> None:
+        """Use the tables' present definitions."""
+        before = self._watch.sources
+        self.gaps += self._watch.look()
+        if self._cascades.look() or self._watch.sources != before:
+            self._by_description.clear()
+
+    def feed(self, event: bytes) -> None:
+        self._handlers.get(event[KIND_AT], self._unknown)(event)
+
+    def _unknown(self, event: bytes) -> None:
+        if event[KIND_AT] == Kind.INCIDENT:
+            self._note(Gap("The server has noted that changes are missing from its binary log."))
+        elif not event[FLAGS_AT] & MAY_BE_IGNORED:
+            self._note(Gap(f"The binary log has an event of the type {event[KIND_AT]}, which the hub cannot follow."))
+
+    def _note(self, gap: Gap) -> None:
+        """A gap waits for its transaction's commit, so that a verification sees the effects."""
+        gaps = self.gaps if self._transaction is None else self._transaction.gaps
+        if not gap.resource:
+            self._cascades.forget(set(self._cascades.tables))
+        if gap not in gaps:
+            gaps.append(gap)
+
+    # -- transactions
+
+    def _begin(self, event: bytes) -> None:
+        if self._transaction is not None:  # the server has crashed while it wrote that one
+            self._take_back(self._transaction, 0)
+            self._commit(event)
+        beginning = beginning_of(event)
+        version = self._tally.first_version(beginning)
+        self._transaction = _Transaction(beginning, version, beginning.is_open, beginning.is_xa)
+        if len(self._by_number) > LAYOUTS_MAX:
+            self._by_number.clear()
+
+    def _commit(self, _event: bytes = b"") -> None:
+        if (transaction := self._transaction) is None:
+            return
+        if transaction.changes:
+            self._pass_on(transaction)
+        self._transaction = None
+        for gap in transaction.gaps:
+            self._note(gap)
+        self._tally.finish(transaction.beginning, transaction.version)
+
+    def _take_back(self, transaction: _Transaction, kept: int) -> None:
+        """Changes in a table without transactions stay, but the server logs those apart."""
+        if kept < transaction.passed_on:
+            self._note(Gap("A part of a large transaction was rolled back after the hub had read it."))
+        del transaction.changes[max(kept - transaction.passed_on, 0) :]
+
+    def _prepare(self, event: bytes) -> None:
+        """An XA transaction is logged now, and takes effect with its XA COMMIT."""
+        if (transaction := self._transaction) is None:
+            return
+        is_committed = event[HEADER]
+        if is_committed:
+            self._take_over(transaction, None if transaction.passed_on else transaction)
+            self._commit()
+            return
+        held = [*self._prepared.values(), transaction]
+        fits = sum(len(each.changes) for each in held) < HELD_EVENTS and sum(each.size for each in held) < HELD_BYTES
+        if fits and len(held) <= PREPARED_MAX and not transaction.passed_on:
+            self._prepared[transaction.xid] = transaction
+        self._transaction = None
+        self._tally.finish(transaction.beginning, transaction.version)
+
+    def _take_over(self, transaction: _Transaction, prepared: _Transaction | None) -> None:
+        transaction.is_xa, transaction.changes = False, prepared.changes if prepared else []
+        if prepared is None:
+            self._note(Gap("An XA transaction was committed that is large, or was prepared before the hub connected."))
+        else:
+            transaction.gaps = prepared.gaps
+
+    # -- statements
+
+    def _query(self, event: bytes) -> None:
+        if (transaction := self._transaction) is None:  # it has no GTID, which is a gap
+            return
+        if not transaction.is_open and event.endswith(b"\0BEGIN"):
+            transaction.is_open = True
+            return
+        statement = statements.statement_in(event)
+        text = statement.text
+        if text.startswith("XA "):
+            self._xa(transaction, *text.split(" ", 2)[1:])
+        elif text in ("COMMIT", "ROLLBACK"):
+            if text == "ROLLBACK":
+                self._take_back(transaction, 0)
+            transaction.is_open = False
+        elif text.startswith("SAVEPOINT "):
+            transaction.savepoints[text[len("SAVEPOINT ") :].lower()] = transaction.passed_on + len(transaction.changes)
+        elif text.startswith("ROLLBACK TO "):
+            self._take_back(transaction, transaction.savepoints.get(text[len("ROLLBACK TO ") :].lower(), 0))
+        else:
+            self._statement(statement)
+            transaction.is_open |= text.endswith("START TRANSACTION")  # MySQL's CREATE TABLE ... SELECT
+        if not transaction.is_open:
+            self._commit()
+
+    def _xa(self, transaction: _Transaction, verb: str, xid: str) -> None:
+        if verb in ("START", "END"):
+            transaction.is_open, transaction.is_xa, transaction.xid = True, True, xid
+            return
+        prepared, transaction.is_open = self._prepared.pop(xid, None), False
+        if verb == "COMMIT":
+            self._take_over(transaction, prepared)
+
+    def _statement(self, statement: Statement) -> None:
+        if (migration := statements.migration_in(statement)) is not None:
+            self._migration(migration)
+        elif statements.mentions(statement, {name[0].lower() for name in self._names()}):
+            self._note(Gap("A session has logged a statement instead of its rows. Keep binlog_format = ROW in all."))
+
+    def _names(self) -> set[Name]:
+        return {*self._watch.names.values(), *self._cascades.tables}
+
+    def _migration(self, migration: Migration) -> None:
+        named = {self._watch.schema.tables.folded(name) for name in migration.tables}
+        touched = {name for name in self._names() if name in named or (name[0], "") in named}
+        if not touched:
+            return
+        self.look()
+        if not migration.changes_rows:
+            return
+        self._cascades.forget(touched)
+        kind: Literal["emptied", "lost"] = "emptied" if migration.verb in ("DROP", "TRUNCATE") else "lost"
+        what = PAST_TENSES.get(migration.verb, "altered")
+        outboxes = {flow.resource for flow in self._watch.schema.flows if flow.options.mode == "outbox"}
+        for resource, name in self._watch.names.items():
+            if name in touched and resource not in outboxes:
+                self._note(Gap(f"The table {resource} was {what}.", kind, resource))
+
+    # -- rows
+
+    def _table_map(self, event: bytes) -> None:
+        description = event[NAME_AT:]
+        if description not in self._by_description:
+            if len(self._by_description) > LAYOUTS_MAX:
+                self._by_description.clear()
+            self._by_description[description] = self._layout(event)
+        self._by_number[event[TABLE_NUMBER]] = self._by_description[description]
+
+    def _layout(self, event: bytes) -> _Layout | None:
+        """None for a table that does not matter."""
+        schema = self._watch.schema
+        name = schema.tables.folded(table_maps.name_in(event))
+        layout = _Layout(name, self._watch.sources.get(name, []), None)
+        layout.is_marks, layout.cascades = name == schema.tables.name_of(marks.TABLE), name in self._cascades.tables
+        if not (layout.sources or layout.is_marks or layout.cascades):
+            return None
+        first = layout.sources[0] if layout.sources else None
+        compared = {key for source in layout.sources for key in source.keys} | self._cascades.columns_of(name)
+        compared.update(*(index.columns for index in first.table.row_keys[:1]) if first else ())
+        try:
+            columns = table_maps.columns_in(event, is_mariadb=schema.db.server.is_mariadb)
+            table, json_nulls = (first.table, first.json_nulls) if first else (self._cascades.tables.get(name), ())
+            reader = RowReader(columns, table, schema.charsets, json_nulls, compared)
+            if absent := {key for source in layout.sources for key in source.keys} - reader.names:
+                raise Unreadable(f"it had no column {min(absent)}")
+            layout.reader = reader
+        except Unreadable as error:
+            layout.fault = str(error)
+        return layout
+
+    def _rows(self, event: bytes) -> None:
+        layout, transaction = self._by_number.get(event[TABLE_NUMBER]), self._transaction
+        if layout is None or transaction is None:
+            return
+        if layout.reader is None:
+            self._missed(layout, layout.fault)
+        elif layout.is_marks:
+            for _, row in layout.reader.rows(event):
+                transaction.own = row.get("resource", b"").decode() if row.get("mark") == self._mark else ""
+        else:
+            operation, own, changes = OPERATIONS[event[KIND_AT]], transaction.own, transaction.changes
+            checks_keys = not event[row_events.FLAGS_AT] & row_events.NO_FOREIGN_KEY_CHECKS
+            for old, new in layout.reader.rows(event):
+                changes.append(_Change(layout, operation, old, new, own, checks_keys))
+            transaction.size += len(event)
+            if len(changes) >= HELD_EVENTS or transaction.size >= HELD_BYTES:
+                self._pass_on(transaction)
+
+    def _missed(self, layout: _Layout, why: str) -> None:
+        for resource in sorted({source.resource for source in layout.sources} | self._cascades.below(layout.name)):
+            self._note(Gap(f"The hub cannot read a change of {layout.name[1]} in the log: {why}.", resource=resource))
+        self._cascades.forget({layout.name})
+
+    def _pass_on(self, transaction: _Transaction) -> None:
+        """Make events of the changes that are held.  Those of an XA transaction that may yet roll back are dropped."""
+        for layout, operation, old, new, own, checks_keys in () if transaction.is_xa else transaction.changes:
+            assert layout.reader is not None
+            is_whole = len(new) == len(layout.reader.names)
+            row = new if is_whole or old is None else old | new
+            if layout.cascades:
+                self._follow_cascades(transaction, layout, operation, old, row, checks_keys)
+            for source in layout.sources:
+                self._add(transaction, source, operation, old, row, own=own == source.resource, is_whole=is_whole)
+            if layout.cascades and operation == "update":
+                self._add_cascaded(transaction)
+        transaction.passed_on += len(transaction.changes)
+        self.size += transaction.size
+        transaction.changes, transaction.size = [], 0
+
+    def _follow_cascades(
+        self, transaction: _Transaction, layout: _Layout, operation: str, old: Row | None, row: Row, checks_keys: bool
+    ) -> None:
+        """Rows that refer to a deleted one go before it, and follow one whose key has changed."""
+        self._cascades.apply(layout.name, operation, old, row, acts=checks_keys)
+        if operation != "update":
+            self._add_cascaded(transaction)
+
+    def _add_cascaded(self, transaction: _Transaction) -> None:
+        changes, missed = self._cascades.take()
+        for name, operation, old, row in changes:
+            for source in self._watch.sources.get(name, ()):
+                self._add(transaction, source, operation, old, row, own=False, is_whole=False, is_inferred=True)
+        for resource in sorted(missed):
+            self._note(Gap(f"A foreign key has changed rows of {resource}, which is not logged.", "cascaded", resource))
+
+    def _add(
+        self,
+        transaction: _Transaction,
+        source: Source,
+        operation: str,
+        old: Row | None,
+        row: Row,
+        *,
+        own: bool,
+        is_whole: bool,
+        is_inferred: bool = False,
+    ) -> None:
+        if source.outbox and operation != "insert":
+            return
+        if not is_whole and not source.can_complete(operation, old, row):
+            reason = f"The log has too few columns of a row of {source.resource}. Keep binlog_row_image = FULL."
+            self._note(Gap(reason, resource=source.resource))
+            return
+        transaction.version += 1
+        beginning = transaction.beginning
+        event = Event(source.resource, row, operation == "delete", "", beginning.time, transaction.version, False, own)
+        event.type, event.transaction = operation, beginning.id
+        if old is not None:
+            for name in source.keys:
+                if name in old and old[name] != row[name]:
+                    event.previous, event.replaces = {key: old[key] for key in source.keys}, source.is_unique
+        if not is_whole and (is_inferred or not event.deleted):
+            event.data = dict(row)
+            self.incomplete.append((source, event))
+        self.events.append(event if source.is_plain else source.complete(event))

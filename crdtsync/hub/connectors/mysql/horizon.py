@@ -1,0 +1,85 @@
+"""How far the server's log goes, and how much of it a query sees.
+
+A row that is read must never have a higher version than a change that it does not show.  But a commit is logged, and
+may be streamed, before it becomes visible.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+from crdtsync.hub.connector import IDLE_SECONDS, Unavailable
+from crdtsync.hub.connectors.mysql import gtids
+from crdtsync.hub.connectors.mysql.database import Database
+from crdtsync.hub.connectors.mysql.gtids import GtidSet
+
+
+class LogStatus(NamedTuple):
+    file: str
+    size: int
+    only: str  # binlog_do_db
+    ignored: str  # binlog_ignore_db
+
+
+def log_status(db: Database) -> LogStatus:
+    is_renamed = not db.server.is_mariadb and db.server.version >= (8, 2)
+    rows = db.query("SHOW BINARY LOG STATUS" if is_renamed else "SHOW MASTER STATUS")
+    if not rows:
+        raise Unavailable("The server has no binary log. `crdtsync hub check` shows what to change.")
+    return LogStatus(*rows[0][:4])
+
+
+def _gtids(db: Database, variable: str) -> GtidSet:
+    return gtids.parse(db.one(f"SELECT @@global.{variable}"), is_mariadb=db.server.is_mariadb)
+
+
+def logged(db: Database) -> GtidSet:
+    """The transactions up to now.  MySQL lists one once it is visible, and MariaDB once it is logged."""
+    return _gtids(db, "gtid_binlog_pos" if db.server.is_mariadb else "gtid_executed")
+
+
+def has_logged(db: Database, transactions: GtidSet) -> bool:
+    return _gtids(db, "gtid_binlog_state" if db.server.is_mariadb else "gtid_executed").includes(transactions)
+
+
+def has_applied(db: Database, transactions: GtidSet) -> bool:
+    """Also as a replica of MariaDB that does not log what it applies."""
+    if has_logged(db, transactions):
+        return True
+    return db.server.is_mariadb and _gtids(db, "gtid_slave_pos").includes(transactions)
+
+
+def visible_count(db: Database, at_least: int = 0) -> int:
+    """The number of transactions that every later query sees.  Call it outside a transaction."""
+    if not db.server.is_mariadb:
+        if at_least:
+            _await(db, lambda: logged(db).count >= at_least)
+        return logged(db).count
+    count, end = logged(db).count, log_status(db)
+
+    def is_committed() -> bool:
+        status = {name.lower(): value for name, value in db.query("SHOW SESSION STATUS LIKE 'binlog_snapshot_%'")}
+        return _place(status["binlog_snapshot_file"], status["binlog_snapshot_position"]) >= _place(end.file, end.size)
+
+    _await(db, is_committed)
+    return count
+
+
+def _place(file: str, offset: int | str) -> tuple[int, int]:
+    return int(file.rpartition(".")[2]), int(offset)
+
+
+def comes_true(condition: Callable[[], bool], seconds: float) -> bool:
+    deadline, pause = time.monotonic() + seconds, 0.0005
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause := min(pause * 2, IDLE_SECONDS))
+    return True
+
+
+def _await(db: Database, condition: Callable[[], bool]) -> None:
+    if not comes_true(condition, db.settings.timeout):
+        raise Unavailable("The server has logged a transaction that it does not commit. It may wait for a replica.")

@@ -1,0 +1,90 @@
+"""Local ids from AUTO_INCREMENT, which numbers a row only as it is inserted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, closing
+from typing import Any
+
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.mysql import horizon
+from crdtsync.hub.connectors.mysql.database import quote, table_name, text_literal, unavailable_on_error
+from crdtsync.hub.connectors.mysql.rows import version_at
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.tables import condition
+from crdtsync.hub.connectors.mysql.writer import OK, Results, Writer
+from crdtsync.hub.connectors.numbering import Numbering
+from crdtsync.hub.spec import Flow
+
+
+class Inserter(Writer):
+    """Writes new rows without their keys.  Each has a statement, since the ids of several need not be consecutive."""
+
+    def insert(self, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
+        self.writes = writes
+        reasons = [sql.unknown_column(self.flow, write, self.table.columns) for write in writes]
+        results = {index: Result("rejected", reason) for index, reason in enumerate(reasons) if reason}
+        results |= self.attempt([index for index, reason in enumerate(reasons) if not reason])
+        ordered = [results.get(index, OK) for index in range(len(writes))]
+        return [(self.keys[index][0] if each.status == "ok" else None, each) for index, each in enumerate(ordered)]
+
+    def apply(self, batch: list[int]) -> Results:
+        rows = [self.literals({**self.writes[index].data, self.key.names[0]: None}) for index in batch]
+        ids = self.db.run([statement for row in rows for statement in self.insertions([row])])
+        self.keys |= {index: (id,) for index, id in zip(batch, ids, strict=True)}
+        return self.read_back(batch)
+
+
+class MySQLNumbering(Numbering):
+    text_type = "varbinary(512)"
+    table_options = " ENGINE=InnoDB"
+
+    def __init__(
+        self,
+        schema: Schema,
+        offset_for: Callable[[Flow], int | None],
+        inserter_for: Callable[[Flow], AbstractContextManager[Inserter]],
+    ) -> None:
+        self._db, self._tables = schema.db, schema.tables
+        self._offset_for, self._inserter_for = offset_for, inserter_for
+
+    def quote(self, name: str) -> str:
+        return quote(name)
+
+    def table(self, resource: str) -> str:
+        return table_name(resource)
+
+    def text(self, value: str) -> str:
+        return text_literal(value)
+
+    def query(self, statement: str) -> list[Any]:
+        with unavailable_on_error():
+            rows = self._db.query(statement)
+        return [tuple(value.decode() if isinstance(value, bytes) else value for value in row) for row in rows]
+
+    def has_table(self, resource: str) -> bool:
+        with unavailable_on_error():
+            return self._tables.find(self._tables.name_of(resource)) is not None
+
+    def version(self, flow: Flow) -> int:
+        with unavailable_on_error():
+            offset = self._offset_for(flow)
+            return 0 if offset is None else version_at(horizon.logged(self._db).count, offset)
+
+    def reserve(self, flow: Flow, highest: int) -> int:
+        """The lock keeps the application from taking an id between the look and the change."""
+        with unavailable_on_error():
+            table = self._tables.require(flow.resource)
+            query = f"SELECT auto_increment - 1 FROM information_schema.tables WHERE {condition(table.name)}"
+            if (given := int(self._db.one(query) or 0)) >= highest:
+                return given
+            with closing(self._db.another()) as db:
+                db.run([f"LOCK TABLES {table.sql} WRITE"])
+                if (given := int(db.one(query) or 0)) < highest:
+                    db.run([f"ALTER TABLE {table.sql} AUTO_INCREMENT = {highest + 1}"])
+            return given
+
+    def insert(self, flow: Flow, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
+        with self._inserter_for(flow) as inserter:
+            return inserter.insert(writes)

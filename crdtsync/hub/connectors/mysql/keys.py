@@ -1,0 +1,105 @@
+"""Keys in SQL.  The server converts and compares leniently, so a key becomes a value of its column's type first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
+from typing import Any
+
+from crdtsync.hub.connectors.mysql import values
+from crdtsync.hub.connectors.mysql.database import quote
+from crdtsync.hub.connectors.mysql.tables import Column, Relation
+
+Key = tuple[Any, ...]  # values as they are read from the table
+
+KEYS_AT_ONCE = 500
+BINARY = ("binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob")
+
+
+class KeyColumns:
+    def __init__(self, table: Relation, names: Sequence[str]) -> None:
+        self.names, self._columns = names, [table.columns[name] for name in names]
+        # Whether the server may take two different keys for equal, by case, accents or trailing spaces.
+        self.is_lenient = any(_is_lenient(column) for column in self._columns)
+
+    def of_row(self, row: Mapping[str, Any]) -> Key:
+        return tuple([row[name] for name in self.names])
+
+    def given(self, key_data: Mapping[str, Any]) -> list[str]:
+        return [str(key_data[name]) for name in self.names]
+
+    def stored(self, key_data: Mapping[str, Any]) -> Key:
+        """What the table stores for the key of a write.  Raises Unfit."""
+        return tuple(map(_stored, self._columns, self.given(key_data)))
+
+    def literals(self, key: Key) -> list[str]:
+        return list(map(values.literal, self._columns, key))
+
+    def equal(self, key: Key) -> str:
+        """The condition for the rows that the server takes to have a key."""
+        return " AND ".join(f"{quote(name)} = {v}" for name, v in zip(self.names, self.literals(key), strict=True))
+
+    def identical(self, key: Key) -> str:
+        """The condition for the rows that have exactly this key."""
+        conditions = [self.equal(key)]
+        for column, value in zip(self._columns, key, strict=True):
+            if _is_lenient(column):
+                stored = f"CAST(CONVERT({quote(column.name)} USING utf8mb4) AS BINARY)"
+                conditions.append(f"{stored} = X'{value.encode().hex()}'")
+        return " AND ".join(conditions)
+
+    def any_of(self, keys: Iterable[Key]) -> Iterator[str]:
+        """Conditions of a bounded size, which together select the rows of the keys."""
+        listed = list(keys)
+        for start in range(0, len(listed), KEYS_AT_ONCE):
+            some = listed[start : start + KEYS_AT_ONCE]
+            if len(self.names) == 1:
+                column = self._columns[0]
+                yield f"{quote(column.name)} IN ({', '.join([values.literal(column, key[0]) for key in some])})"
+            else:
+                yield " OR ".join(f"({self.equal(key)})" for key in some)
+
+    def beyond(self, key: Key, operator: str) -> str:
+        """The rows after a key (`>`), or up to it (`<=`).  MariaDB would use no index to compare whole rows."""
+        pairs = list(zip(map(quote, self.names), self.literals(key), strict=True))
+        condition = f"{pairs[-1][0]} {operator} {pairs[-1][1]}"
+        for name, value in reversed(pairs[:-1]):
+            condition = f"{name} {operator[0]} {value} OR {name} = {value} AND ({condition})"
+        return f"({condition})"
+
+
+def texts(key: Key) -> list[str]:
+    """As the hub spells the parts of a key."""
+    return [str(int(part) if isinstance(part, float | Decimal) and part == int(part) else part) for part in key]
+
+
+def _is_lenient(column: Column) -> bool:
+    is_exact = (column.collation or "").endswith(("_nopad_bin", "_0900_bin"))
+    return column.charset is not None and column.type != "json" and not is_exact
+
+
+def _stored(column: Column, text: str) -> Any:
+    if column.type in values.WHOLE_NUMBERS:
+        return int(values.literal(column, int(text) if values.WHOLE_NUMBER.fullmatch(text) else text))
+    if column.type in BINARY:
+        return text.encode().ljust((column.length or 0) if column.type == "binary" else 0, b"\0")
+    if column.type not in values.PARSERS:
+        values.literal(column, text)
+        return text.rstrip(" ") if column.type == "char" else text
+    if column.type in values.NUMBERS:
+        text = values.literal(column, text)
+    elif column.type in ("datetime", "timestamp"):
+        text = values.moment(text)
+    value = values.PARSERS[column.type](text.encode())
+    if column.type in values.TEMPORAL and isinstance(value, str) and not values.ZERO_DATE.fullmatch(value):
+        raise values.Unfit(f"the column {column.name!r} takes only dates")
+    if _loses_digits(column, value):
+        raise values.Unfit(f"the column {column.name!r} would round the key")
+    return value
+
+
+def _loses_digits(column: Column, value: Any) -> bool:
+    scale = column.scale or 0
+    if isinstance(value, Decimal):
+        return len(f"{value:f}".partition(".")[2].rstrip("0")) > scale
+    return bool(getattr(value, "microsecond", 0) % 10 ** max(6 - scale, 0))

@@ -1,0 +1,45 @@
+"""Marks the hub's own writes in the log, by updating a row of its own table before them in the same transaction.
+
+The row names the table that is written next.  A trigger cannot change the table that has fired it, so all later rows
+of that table are the hub's, and what triggers do to other tables remains the application's edit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crdtsync.hub.connectors.mysql.database import text_literal
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.spec import Flow
+
+TABLE = "crdtsync_marks"
+CREATE = (
+    f"CREATE TABLE IF NOT EXISTS {TABLE} (mark VARBINARY(255) PRIMARY KEY, resource VARBINARY(600) NOT NULL, "
+    "writes BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB"
+)
+
+
+def are_needed(flows: Sequence[Flow]) -> bool:
+    return not {flow.resource for flow in flows if flow.inbound}.isdisjoint(f.resource for f in flows if f.outbound)
+
+
+class Marks:
+    def __init__(self, schema: Schema, mark: str) -> None:
+        self._schema, self._mark = schema, text_literal(mark)
+        self._are_needed = are_needed(schema.flows)
+        self._is_prepared = not self._are_needed
+
+    def prepare(self) -> None:
+        """Call it before a transaction, which creating the table would commit."""
+        if not self._is_prepared:
+            tables = self._schema.tables
+            if tables.find(tables.name_of(TABLE)) is None:
+                self._schema.db.run([CREATE])
+            self._is_prepared = True
+
+    def put(self, resource: str) -> None:
+        """The count changes the row each time, so that it is logged."""
+        if self._are_needed:
+            name = text_literal(resource)
+            insert = f"INSERT INTO {TABLE} (mark, resource, writes) VALUES ({self._mark}, {name}, 1)"
+            self._schema.db.run([f"{insert} ON DUPLICATE KEY UPDATE resource = {name}, writes = writes + 1"])

@@ -1,0 +1,42 @@
+"""Tells the errors that are about one row from those of the server as a whole."""
+
+from __future__ import annotations
+
+import re
+
+import pymysql
+
+from crdtsync.hub.connector import Result
+from crdtsync.hub.connectors.mysql.database import Server, error_number, error_text
+from crdtsync.hub.connectors.mysql.values import Unfit
+from crdtsync.hub.spec import Flow
+
+STATES = ("01", "22", "23", "45")  # classes of SQLSTATE: a value that would be cut, data, a constraint, SIGNAL
+CHARACTERS = (1267, 1270, 1271, 3854, 3988)  # a key has characters that its column cannot hold
+# Errors without such a state: the row's size, a missing or wrong value, no partition, SIGNAL, CHECK.
+NUMBERS = (*CHARACTERS, 1118, 1300, 1364, 1366, 1411, 1525, 1526, 1644, 1977, 3819)
+DUPLICATE = 1062
+CURABLE = (DUPLICATE, 1216, 1217, 1451, 1452, 1586, 1761, 1762)  # a unique value is taken, or a foreign key fails
+QUOTED_VALUE = re.compile(r"""(?<=entry )'.*'(?= for key)|(?<=value: )'.*'|(?<=value )'.*'|(?<=record )'.*'""")
+
+
+def blames_the_row(error: Exception) -> bool:
+    if not isinstance(error, pymysql.MySQLError):
+        return True
+    return error_number(error) in NUMBERS or (getattr(error, "sqlstate", None) or "").startswith(STATES)
+
+
+def is_duplicate(error: Exception) -> bool:
+    return isinstance(error, pymysql.MySQLError) and error_number(error) == DUPLICATE
+
+
+def is_about_characters(error: Exception) -> bool:
+    return isinstance(error, pymysql.MySQLError) and error_number(error) in CHARACTERS
+
+
+def rejection(error: Exception, server: Server, flow: Flow) -> Result:
+    if not isinstance(error, pymysql.MySQLError):
+        reason = str(error) if isinstance(error, Unfit) else "it has text that is not valid Unicode"
+        return Result("rejected", f"{server.product} cannot store the row: {reason}.")
+    reason = QUOTED_VALUE.sub("'...'", error_text(error)) if flow.pii else error_text(error)
+    return Result("rejected", f"{server.product} refused the row: {reason}.", curable=error_number(error) in CURABLE)

@@ -1,0 +1,132 @@
+"""Follows the binary log, in pages that end between transactions unless one is large."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Gap, Page, Unavailable
+from crdtsync.hub.connectors.log_progress import LogProgress
+from crdtsync.hub.connectors.mysql import gtids, horizon, lineage
+from crdtsync.hub.connectors.mysql.binlog import BinaryLog
+from crdtsync.hub.connectors.mysql.cascades import Cascades
+from crdtsync.hub.connectors.mysql.completion import completed
+from crdtsync.hub.connectors.mysql.decoder import Decoder
+from crdtsync.hub.connectors.mysql.position import Position
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.transactions import Tally
+from crdtsync.hub.connectors.mysql.watch import Watch
+
+PAGE_EVENTS = 1000
+PAGE_BYTES = 8 << 20
+LOOK_SECONDS = 1.0  # how often to look at the end of the log, and to have the hub store an idle stream's position
+TABLES_SECONDS = 5.0  # how often to look at the tables and the server's settings, beside after a migration
+STALL_SECONDS = 10.0  # after which a stream that is behind and gets nothing starts again
+
+
+class Replication:
+    """Making one finds what was missed since the position."""
+
+    def __init__(self, schema: Schema, mark: str, stored: Any) -> None:
+        self._db = db = schema.db
+        position = Position.load(stored) if stored else lineage.first_position(db)
+        self._watch = Watch(schema, position)
+        gaps = self._watch.look()
+        if stored:
+            gaps += lineage.resume(db, position)
+        self._tally = Tally(position)
+        self._cascades = Cascades(self._watch, self._tally)
+        self._decoder = Decoder(self._watch, self._cascades, self._tally, mark)
+        self._decoder.gaps += gaps
+        self._decoder.look()
+        self._progress, self._end = LogProgress(), 0
+        self._seen, self._advanced = "", time.monotonic()  # the transactions at the last look, and since when
+        self._tables_seen = time.monotonic()
+        self._log = BinaryLog(db, self._tally.done)
+        self._events = self._log.events()
+
+    def close(self) -> None:
+        self._log.close()
+        self._cascades.close()
+
+    def follow(self) -> Iterator[Page]:
+        decoder = self._decoder
+        self._look()
+        self._cascades.learn()
+        yield from self._pages(is_due=True)
+        while True:
+            is_learning = self._cascades.learn()
+            self._read(0 if is_learning else IDLE_SECONDS)
+            if is_due := time.monotonic() >= self._progress.looked + LOOK_SECONDS:
+                self._look()
+            if decoder.events or decoder.gaps or is_due:
+                yield from self._pages(is_due=is_due)
+            else:
+                yield Page(backlog=self._backlog(), unfinished=decoder.is_unfinished, acknowledges=False)
+
+    def _read(self, patience: float) -> None:
+        """Decode until a page is full, or nothing more is waiting, or IDLE_SECONDS have passed."""
+        decoder, started = self._decoder, time.monotonic()
+        feed, events = decoder.feed, decoder.events
+        for event in self._events:
+            if event is not None:
+                feed(event)
+                if len(events) >= PAGE_EVENTS or decoder.size >= PAGE_BYTES:
+                    return
+                continue
+            spent = time.monotonic() - started
+            if spent >= IDLE_SECONDS or not self._log.receive(0 if events or decoder.gaps else patience - spent):
+                return
+
+    def _look(self) -> None:
+        db, progress, now = self._db, self._progress, time.monotonic()
+        progress.looked, progress.server_time = now, float(db.one("SELECT UNIX_TIMESTAMP(NOW(6))"))
+        self._end = horizon.logged(db).count
+        progress.mark(now, self._end)
+        self._require_same_history(now)
+        if now >= self._tables_seen + TABLES_SECONDS:
+            self._tables_seen = now
+            self._decoder.look()
+
+    def _require_same_history(self, now: float) -> None:
+        """An administrator can reset the GTIDs of a running server, or add some that its log does not have."""
+        db, done = self._db, self._tally.done
+        if not horizon.has_applied(db, gtids.parse(self._seen, is_mariadb=db.server.is_mariadb)):
+            raise Unavailable("The server no longer lists transactions that the hub has read.")
+        if str(done) != self._seen or done.count >= self._end or self._decoder.in_transaction:
+            self._seen, self._advanced = str(done), now
+        elif now > self._advanced + max(STALL_SECONDS, db.settings.timeout):
+            raise Unavailable("The server lists transactions that it does not send.")
+
+    def _backlog(self) -> Backlog:
+        count, last = self._tally.done.count, self._tally.last
+        seconds = self._progress.seconds_behind(count, last.time if last else 0)
+        return Backlog(max(self._end - count, int(self._decoder.is_unfinished)), "transactions", seconds)
+
+    def _pages(self, *, is_due: bool) -> Iterator[Page]:
+        """What has been decoded.  That is one page, unless columns had to be read from the tables."""
+        decoder = self._decoder
+        events, incomplete, gaps = decoder.events, decoder.incomplete, decoder.gaps
+        decoder.events, decoder.incomplete, decoder.gaps, decoder.size = [], [], [], 0
+        if incomplete or gaps:
+            horizon.visible_count(self._db, self._tally.done.count + decoder.is_unfinished)
+        if incomplete:
+            for piece in completed(self._db, events, incomplete, gaps):
+                behind = Backlog(max(self._end - self._tally.done.count, 1), "transactions")
+                yield Page(piece, gaps=_distinct(gaps), backlog=behind, unfinished=True, acknowledges=False)
+            events = []
+        yield Page(
+            events,
+            self._tally.position().dump(),
+            rescan=any(gap.kind in ("lost", "restored") for gap in gaps),
+            gaps=_distinct(gaps),
+            backlog=self._backlog(),
+            blocked=self._watch.blocked,
+            unfinished=decoder.is_unfinished,
+            acknowledges=is_due,
+        )
+
+
+def _distinct(gaps: list[Gap]) -> list[Gap]:
+    return list({repr(gap): gap for gap in gaps}.values())

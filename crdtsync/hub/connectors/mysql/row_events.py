@@ -1,0 +1,118 @@
+"""The events that have the rows of an insert, an update or a deletion."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT, Reader, inflated
+from crdtsync.hub.connectors.mysql.cells import Cell, cell_of
+from crdtsync.hub.connectors.mysql.charsets import Charsets
+from crdtsync.hub.connectors.mysql.table_maps import LoggedColumn, Type
+from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.connectors.mysql.values import Parser
+
+Row = dict[str, Any]
+_Image = list[tuple[str, int, int, Parser | None]]  # the name and the cell of each column; no parser if it is skipped
+
+PLAIN, WITH_EXTRA_DATA, COMPRESSED, COMPRESSED_WITH_EXTRA_DATA = 23, 30, 166, 169  # the kinds of an insert
+PARTIAL = 39  # the kind of an update that may have only parts of JSON values
+OPERATIONS = {
+    first + number: operation
+    for first in (PLAIN, WITH_EXTRA_DATA, COMPRESSED, COMPRESSED_WITH_EXTRA_DATA)
+    for number, operation in enumerate(("insert", "update", "delete"))
+} | {PARTIAL: "update"}
+TABLE_NUMBER = slice(HEADER, HEADER + 6)
+FLAGS_AT, BODY_AT = HEADER + 6, HEADER + 8
+NO_FOREIGN_KEY_CHECKS = 2  # a flag
+HIDDEN = ("!hidden!", "DB_ROW_HASH_")  # columns that the server adds for an index
+
+
+class RowReader:
+    """Reads the events of a table with certain columns.  Raises Unreadable.
+
+    Of the row before an update it parses only the columns `compared`.
+    """
+
+    def __init__(
+        self,
+        columns: Sequence[LoggedColumn],
+        table: Relation | None,
+        charsets: Charsets,
+        json_nulls: Collection[str],
+        compared: Collection[str],
+    ) -> None:
+        present = table.columns if table else {}
+        self._columns, self._compared = columns, compared
+        self._cells: list[Cell] = [
+            cell_of(column, present.get(column.name), charsets, keeps_null=column.name in json_nulls)
+            for column in columns
+        ]
+        self.names = {c.name for c in columns if c.name in present or not c.name.startswith(HIDDEN)}
+        self._json = [column.name for column in columns if column.type == Type.JSON]
+        self._bitmap = (len(columns) + 7) // 8
+        self._count_size = 1 if len(columns) < 251 else 3
+        self._images: dict[tuple[bytes, bool], _Image] = {}
+
+    def rows(self, event: bytes) -> Iterator[tuple[Row | None, Row]]:
+        """For an update, the row before and after it.  Otherwise None and the row.  A session may leave columns out."""
+        kind, at = event[KIND_AT], BODY_AT
+        if WITH_EXTRA_DATA <= kind < COMPRESSED or kind >= COMPRESSED_WITH_EXTRA_DATA:
+            at += event[at] | event[at + 1] << 8
+        at += self._count_size
+        before = None
+        if OPERATIONS[kind] == "update":
+            before = self._image(event[at : at + self._bitmap], is_old=True)
+            at += self._bitmap
+        after = self._image(event[at : at + self._bitmap], is_old=False)
+        at += self._bitmap
+        if kind >= COMPRESSED:
+            event, at = inflated(event[at:]), 0
+        if not (after or before):  # a row of default values takes no bytes
+            yield None, {}
+            return
+        while at < len(event):
+            old, image = None, after
+            if before is not None:
+                old, at = _read(event, at, before)
+                if kind == PARTIAL:
+                    image, at = self._without_differences(event, at, after)
+            new, at = _read(event, at, image)
+            yield old, new
+
+    def _image(self, bitmap: bytes, *, is_old: bool) -> _Image:
+        if (image := self._images.get((bitmap, is_old))) is None:
+            bits, wanted = int.from_bytes(bitmap, "little"), self._compared if is_old else self.names
+            image = self._images[bitmap, is_old] = [
+                (column.name, cell.size, cell.prefix, cell.parse if column.name in wanted else None)
+                for number, (column, cell) in enumerate(zip(self._columns, self._cells, strict=True))
+                if bits >> number & 1
+            ]
+        return image
+
+    def _without_differences(self, event: bytes, at: int, image: _Image) -> tuple[_Image, int]:
+        """Skip the JSON columns of which MySQL has logged only the changed parts."""
+        reader = Reader(event, at)
+        bits = reader.number((len(self._json) + 7) // 8) if reader.packed() & 1 else 0
+        partial = {name for number, name in enumerate(self._json) if bits >> number & 1}
+        skipping = [(name, size, prefix, None if name in partial else parse) for name, size, prefix, parse in image]
+        return skipping, reader.at
+
+
+def _read(event: bytes, at: int, image: _Image) -> tuple[Row, int]:
+    start = at + (len(image) + 7 >> 3)
+    nulls, at = int.from_bytes(event[at:start], "little"), start
+    row: Row = {}
+    for name, size, prefix, parse in image:
+        if nulls & 1:
+            if parse is not None:
+                row[name] = None
+        else:
+            if prefix:
+                size = event[at] if prefix == 1 else int.from_bytes(event[at : at + prefix], "little")
+                at += prefix
+            if parse is not None:
+                row[name] = parse(event[at : at + size])
+            at += size
+        nulls >>= 1
+    return row, at

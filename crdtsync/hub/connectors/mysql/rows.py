@@ -1,0 +1,75 @@
+"""Rows as events, and their versions.
+
+A change's version is the number of transactions before its own, followed by its number within the transaction.  That
+count comes from the GTIDs, so it is the same on a replica.  A row that is read after so many transactions has the
+number 0: it follows all their changes, and precedes all later ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors.mysql import values
+from crdtsync.hub.connectors.mysql.charsets import Charsets
+from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.connectors.table_sources import TableSource
+from crdtsync.hub.spec import Flow
+
+NUMBER_BITS = 20  # a transaction with more changes counts as several; see `Position.offset`
+
+
+def version_at(count: int, offset: int) -> int:
+    return (count + offset) << NUMBER_BITS
+
+
+class RowFormat:
+    """Some columns of a table in a SELECT."""
+
+    def __init__(
+        self, table: Relation, names: Iterable[str], charsets: Charsets, json_nulls: Collection[str] = ()
+    ) -> None:
+        columns = [table.columns[name] for name in names]
+        self.selections = [values.selection(column) for column in columns]
+        self.sql = ", ".join(self.selections)
+        self._parsers = [(c.name, values.parser_of(c, charsets, keeps_null=c.name in json_nulls)) for c in columns]
+
+    def parse(self, row: Sequence[bytes | None]) -> dict[str, Any]:
+        """Further values after the columns are ignored."""
+        pairs = zip(self._parsers, row, strict=False)
+        return {name: None if raw is None else parse(raw) for (name, parse), raw in pairs}
+
+
+class Source(TableSource):
+    def __init__(
+        self, resource: str, table: Relation, flows: Sequence[Flow], charsets: Charsets, json_nulls: Collection[str]
+    ) -> None:
+        super().__init__(resource, flows)
+        self.table, self.json_nulls = table, json_nulls
+        self.format = RowFormat(table, table.columns, charsets, json_nulls)
+        self.is_unique = table.is_unique(self.keys)
+        self.shares_keys = self.leaves_rows_out and not self.is_unique
+        self.is_plain = not (self.outbox or self.shares_keys)
+        self.locator = next((index.columns for index in table.row_keys), [])  # the columns that find a row
+
+    def can_complete(self, operation: str, old: dict[str, Any] | None, row: dict[str, Any]) -> bool:
+        """Whether a change that lacks columns has enough to name its record, or to find its row in the table."""
+        has_keys = all(name in row for name in self.keys)
+        if operation == "delete":
+            return has_keys
+        if old is not None and any(name in row for name in self.keys) and not all(name in old for name in self.keys):
+            return False  # the key may have changed
+        return bool(self.locator) and not self.outbox and all(name in row for name in self.locator)
+
+    def complete(self, event: Event) -> Event:
+        """Add what the row says about the event."""
+        event.shares_key = self.shares_keys
+        if self.outbox:
+            self.read_outbox_row(event, self.outbox)
+        return event
+
+    def event(self, data: dict[str, Any], version: int, *, own: bool = False) -> Event:
+        """For a row that was read from the table."""
+        event = Event(self.resource, data, version=version, current=True, own=own)
+        return event if self.is_plain else self.complete(event)

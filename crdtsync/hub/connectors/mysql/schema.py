@@ -1,0 +1,31 @@
+"""The tables of a system's flows, as one connection sees them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from crdtsync.hub.connectors.mysql.charsets import Charsets
+from crdtsync.hub.connectors.mysql.database import Database
+from crdtsync.hub.connectors.mysql.rows import Source
+from crdtsync.hub.connectors.mysql.tables import Tables
+from crdtsync.hub.connectors.table_sources import columns_with_json_null
+from crdtsync.hub.spec import Flow
+
+
+class Schema:
+    def __init__(self, db: Database, flows: Sequence[Flow], keeps_json_null: Callable[[Flow], bool]) -> None:
+        self.db, self.flows, self._keeps_json_null = db, flows, keeps_json_null
+        self.tables, self.charsets = Tables(db), Charsets(db)
+        self._sources: dict[str, Source] = {}
+
+    def is_read(self, resource: str) -> bool:
+        return any(flow.inbound and flow.resource == resource for flow in self.flows)
+
+    def source(self, resource: str) -> Source:
+        """With the columns that the table has now.  It is the same object while they stay.  Raises Unavailable."""
+        table, known = self.tables.require(resource), self._sources.get(resource)
+        as_json = [name for name, column in table.columns.items() if column.type == "json"]
+        json_nulls = columns_with_json_null(self.flows, resource, as_json, self._keeps_json_null) if as_json else []
+        if known is None or known.table is not table or known.json_nulls != json_nulls:
+            known = self._sources[resource] = Source(resource, table, self.flows, self.charsets, json_nulls)
+        return known

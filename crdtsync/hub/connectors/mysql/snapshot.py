@@ -1,0 +1,167 @@
+"""Reads a table page by page while the stream runs, without a long transaction: in full, or a range of its keys."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from typing import Any
+
+import pymysql
+
+from crdtsync.hub.connector import Event, Page, Range, Unavailable
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.mysql import horizon, values
+from crdtsync.hub.connectors.mysql.database import Database, error_number, quote, quoted
+from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
+from crdtsync.hub.connectors.mysql.rows import Source, version_at
+from crdtsync.hub.connectors.mysql.tables import Column, Relation, condition
+from crdtsync.hub.spec import Flow
+
+PAGE_ROWS = 1000
+PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
+UNORDERED = ("enum", "set", "float", "bit")  # these are not compared with a constant as they are sorted
+TIMED_OUT = (1969, 3024)  # error numbers
+
+Raw = tuple[bytes | None, ...]
+
+
+def paging_key(table: Relation) -> list[str]:
+    """The columns by which a scan can go on after a row, if there are any."""
+    ordered = (index.columns for index in table.row_keys if index.is_ordered)
+    return next((names for names in ordered if all(table.columns[name].type not in UNORDERED for name in names)), [])
+
+
+class Snapshot:
+    """`offset` is that of the versions, or None for a table that is only written to, which needs no binary log."""
+
+    def __init__(self, db: Database, flow: Flow, source: Source, offset: int | None) -> None:
+        self._db, self._source, self._table, self._offset = db, source, source.table, offset
+        options, columns = flow.options, source.table.columns
+        history = options.mode == "history"
+        sql.require_columns(flow, columns, filter(None, [options.order_column, history and options.current_column]))
+        self._filter = quote(options.current_column) if history else "TRUE"
+        order = sql.key_columns(flow) if history else paging_key(source.table)
+        self._is_resumable = bool(order)
+        if first := options.order_column:
+            self._is_resumable &= not columns[first].nullable and columns[first].type not in UNORDERED
+            order = list(dict.fromkeys([first, *order]))
+        self._order = KeyColumns(source.table, order)
+        self._order_by = f"ORDER BY {quoted(order)}" if order else ""
+        self._limit = PAGE_ROWS
+        digest = f"SHA2(CONCAT_WS(',', {', '.join(map(_hashed, columns.values()))}), 256)"
+        self._hash = f"CAST(CONV(LEFT({digest}, 15), 16, 10) AS UNSIGNED)"
+
+    def scan(self, position: Any) -> Iterator[Page]:
+        estimate = self._db.one(f"SELECT table_rows FROM information_schema.tables WHERE {condition(self._table.name)}")
+        total = int(estimate) if estimate else None
+        if not self._is_resumable:  # an interrupted scan starts again
+            yield from (Page(events, total=total) for events in self._read_at_once())
+            return
+        last = tuple(position[1]) if position and position[0] == self._layout(self._order.names) else None
+        is_full = True
+        while is_full:
+            version = self._version()
+            rows, is_full = self._page(self._source.format.sql, last, None)
+            events = self._events(rows, version)
+            last = self._order.of_row(events[-1].data) if events else last
+            yield Page(events, self._position(last), total)
+
+    def read_range(self, after: Any, until: Any, known: str) -> Range:
+        """`Connector.read_range`."""
+        if not self._is_resumable or self._source.outbox:
+            raise NotImplementedError
+        first, last = self._key_in(after), self._key_in(until)
+        if known and self._has_checksum(first, last, known):
+            return Range(until, known, None)
+        version = self._version()
+        rows, is_full = self._page(f"{self._source.format.sql}, {self._hash}", first, last)
+        events = self._events(rows, version)
+        end = self._position(self._order.of_row(events[-1].data)) if is_full else until
+        return Range(end, self._checksum(len(rows), sum(int(row[-1] or 0) for row in rows)), events)
+
+    def _has_checksum(self, first: Key | None, last: Key | None, known: str) -> bool:
+        """One row more than the checksum is of shows a difference, however much the range has grown."""
+        rows = self._select(f"{self._hash} AS hash", first, last, int(known.partition("-")[0]) + 1)
+        try:
+            ((count, hashes),) = self._db.query(f"SELECT count(*), coalesce(sum(hash), 0) FROM ({rows}) page")
+        except pymysql.MySQLError as error:
+            if error_number(error) not in TIMED_OUT:
+                raise
+            return False  # the rows may have become huge, and reading them splits the range
+        return self._checksum(count, int(hashes)) == known
+
+    def _page(self, columns: str, after: Key | None, until: Key | None) -> tuple[list[Raw], bool]:
+        """The rows that fit, and whether more may follow.  Large rows lower the number that it asks for next."""
+        limit, rows = self._limit, self._db.raw_rows(self._select(columns, after, until, self._limit))
+        page, is_cut = _take(rows)
+        if is_cut and len(page) < limit:
+            self._db.close()  # which is cheaper than receiving the rest
+        else:
+            next(rows, None)
+        self._limit = len(page) if is_cut else min(2 * limit, PAGE_ROWS)
+        return page, is_cut or len(page) == limit
+
+    def _read_at_once(self) -> Iterator[list[Event]]:
+        version = self._version()
+        with closing(self._db.another()) as db:
+            db.run([f"SET {'max_statement_time' if db.server.is_mariadb else 'max_execution_time'} = 0"])
+            rows = db.raw_rows(
+                f"SELECT {self._source.format.sql} FROM {self._table.sql} WHERE {self._filter} {self._order_by}"
+            )
+            while page := _take(rows)[0]:
+                yield self._events(page, version)
+
+    def _select(self, columns: str, after: Key | None, until: Key | None, limit: int) -> str:
+        conditions = [self._filter]
+        try:
+            conditions += [self._order.beyond(key, operator) for operator, key in ((">", after), ("<=", until)) if key]
+            "".join(conditions).encode()
+        except UnicodeError:
+            raise Unavailable(f"A key in {self._source.resource} is not valid text. Correct that row.") from None
+        return (
+            f"SELECT {columns} FROM {self._table.sql} WHERE {' AND '.join(conditions)} {self._order_by} LIMIT {limit}"
+        )
+
+    def _layout(self, names: Iterable[str]) -> int:
+        columns = [self._table.columns[name] for name in names]
+        return zlib.crc32(ascii([(column.name, column.declared, column.collation) for column in columns]).encode())
+
+    def _checksum(self, count: int, hashes: int) -> str:
+        return f"{count}-{self._layout(self._table.columns):x}-{hashes % 2**64:x}"
+
+    def _position(self, key: Key | None) -> Any:
+        return key and [self._layout(self._order.names), list(key)]
+
+    def _key_in(self, position: Any) -> Key | None:
+        if position and position[0] != self._layout(self._order.names):
+            raise NotImplementedError  # the table has got another key.  The hub forgets its ranges, and scans once
+        return tuple(position[1]) if position else None
+
+    def _version(self) -> int:
+        return 0 if self._offset is None else version_at(horizon.visible_count(self._db), self._offset)
+
+    def _events(self, rows: list[Raw], version: int) -> list[Event]:
+        source = self._source
+        events = [source.event(source.format.parse(row), version) for row in rows]
+        for event in events if source.outbox else ():
+            event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
+        return events
+
+
+def _hashed(column: Column) -> str:
+    """A long value is hashed on its own, since a text beyond the server's packet limit would become NULL."""
+    value = f"CAST({values.selection(column)} AS BINARY)"
+    is_short = column.type in values.PARSERS or (column.type != "json" and 0 < (column.length or 0) <= 255)
+    return f"QUOTE({value if is_short else f'SHA2({value}, 256)'})"
+
+
+def _take(rows: Iterator[Raw]) -> tuple[list[Raw], bool]:
+    """A page of rows, and whether it has reached PAGE_BYTES."""
+    page, size = [], 0
+    for row in rows:
+        page.append(row)
+        size += sum(map(len, filter(None, row)))
+        if size >= PAGE_BYTES or len(page) == PAGE_ROWS:
+            break
+    return page, size >= PAGE_BYTES

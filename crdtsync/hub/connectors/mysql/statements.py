@@ -1,0 +1,116 @@
+"""The statements in the log, and which tables they may have changed without events for their rows."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT, Kind, Reader, inflated
+from crdtsync.hub.connectors.mysql.charsets import utf8
+from crdtsync.hub.connectors.mysql.tables import Name
+
+LOAD_FIELDS = 13  # further bytes in the event of LOAD DATA
+# The marks of a comment that the server executes are skipped, and its content is not.
+TOKEN = re.compile(
+    r"""/\*M?!\d*|\*/|/\*.*?\*/|(?:--\s|\#)[^\n]*|'(?:[^'\\]|\\.)*'"""
+    r"""|(`(?:[^`]|``)*`|"(?:[^"]|"")*"|[\w$\x80-\U0010ffff]+|[.,()=])""",
+    re.DOTALL,
+)
+MODIFIERS = {"OR", "REPLACE", "ONLINE", "IGNORE"}
+WITHOUT_ROWS = {"GRANT", "REVOKE", "FLUSH", "ANALYZE", "OPTIMIZE", "INSTALL", "UNINSTALL", "SET"}
+DEFINITIONS = {"CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "REPAIR"}
+# The parts of ALTER TABLE that leave the values of all rows as they are.
+HARMLESS = re.compile(
+    r"(ADD|DROP|RENAME) (CONSTRAINT|INDEX|KEY|UNIQUE|FOREIGN|FULLTEXT|SPATIAL|CHECK)\b|ALTER .*\b(DEFAULT|VISIBLE)\b"
+    r"|(AUTO_INCREMENT|COMMENT|ALGORITHM|LOCK)( =)?( \w+)?$|(ENABLE|DISABLE) KEYS$"
+)
+
+
+class Statement(NamedTuple):
+    database: str  # the session's default
+    text: str
+
+
+class Migration(NamedTuple):
+    """A statement about tables."""
+
+    verb: str  # such as "ALTER"
+    tables: list[Name]  # an empty name stands for all of a database
+    changes_rows: bool
+
+
+def statement_in(event: bytes) -> Statement:
+    reader = Reader(event, HEADER + 8)  # after the session and the duration
+    name_size = reader.number(1)
+    reader.take(2)  # an error number
+    variables = reader.number(2)
+    reader.take(variables + (LOAD_FIELDS if event[KIND_AT] == Kind.EXECUTE_LOAD_QUERY else 0))
+    database, text = reader.take(name_size + 1)[:-1], event[reader.at :]
+    return Statement(utf8(database), utf8(inflated(text) if event[KIND_AT] == Kind.QUERY_COMPRESSED else text))
+
+
+def _tokens(text: str) -> Iterator[str]:
+    return (match[1] for match in TOKEN.finditer(text) if match[1])
+
+
+def _unquoted(token: str) -> str:
+    return token[1:-1].replace(token[0] * 2, token[0]) if token[0] in '`"' else token
+
+
+def mentions(statement: Statement, databases: set[str]) -> bool:
+    """Whether a statement that changes rows may reach one of the databases, whose names are in lower case."""
+    names = (_unquoted(token).lower() for token in _tokens(statement.text))
+    return statement.database.lower() in databases or not databases.isdisjoint(names)
+
+
+def migration_in(statement: Statement) -> Migration | None:
+    """None for a statement that changes rows, such as UPDATE.  One about other things has no tables."""
+    tokens = list(_tokens(statement.text))
+    words = [token.upper() for token in tokens]
+    if words[:2] == ["SET", "STATEMENT"] and "FOR" in words:
+        start = words.index("FOR") + 1
+        tokens, words = tokens[start:], words[start:]
+    verb = words[0] if words else "SET"
+    if verb not in DEFINITIONS:
+        return Migration(verb, [], False) if verb in WITHOUT_ROWS else None
+    at = next((at for at, word in enumerate(words) if at and word not in MODIFIERS), len(words) - 1)
+    subject = words[at]
+    if subject in ("DATABASE", "SCHEMA") and (verb == "DROP" or "REPLACE" in words[:at]):
+        return Migration("DROP", [(_names(tokens, words, [at + 1], "")[0][1], "")], True)
+    if subject in ("TABLE", "TABLES"):
+        at += 1
+    elif verb != "TRUNCATE":
+        return Migration(verb, [], False)
+    if verb == "ALTER":
+        return _alteration(tokens, words, at, statement.database)
+    others = [place + 1 for place, word in enumerate(words) if word in (",", "TO") and verb != "CREATE"]
+    return Migration(verb, _names(tokens, words, [at, *others], statement.database), True)
+
+
+def _alteration(tokens: list[str], words: list[str], start: int, database: str) -> Migration:
+    """Other tables are named by RENAME, and by the exchange or the conversion of a partition."""
+    others = [at + 1 for at, word in enumerate(words) if at > start and word in ("RENAME", "TO", "AS", "TABLE")]
+    others = [at for at in others if words[at - 1] not in ("TO", "AS") or words[at - 2] == "RENAME"]
+    start = _after_condition(words, start)
+    rest = " ".join(words[start + (3 if words[start + 1 : start + 2] == ["."] else 1) :])
+    count = 1
+    while count:  # commas in parentheses do not end a part
+        rest, count = re.subn(r"\([^()]*\)", "", rest)
+    is_harmless = "IGNORE" not in words[:start] and all(HARMLESS.match(part.strip()) for part in rest.split(","))
+    return Migration("ALTER", _names(tokens, words, [start, *others], database), not is_harmless)
+
+
+def _after_condition(words: list[str], at: int) -> int:
+    return words.index("EXISTS", at) + 1 if words[at : at + 1] == ["IF"] else at
+
+
+def _names(tokens: list[str], words: list[str], places: list[int], database: str) -> list[Name]:
+    names = []
+    for at in (_after_condition(words, place) for place in places):
+        parts = [_unquoted(token) for token in tokens[at : at + 3]]
+        if len(parts) == 3 and tokens[at + 1] == ".":
+            names.append((parts[0], parts[2]))
+        elif parts:
+            names.append((database, parts[0]))
+    return names

@@ -1,0 +1,212 @@
+"""What the server says about a table."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Any
+
+import pymysql
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.mysql.database import Database, error_number, quote, text_literal
+
+Name = tuple[str, str]  # of a database and a table in it
+
+NO_SUCH_TABLE = (1049, 1103, 1146)  # error numbers
+QUOTED = r"`(?:[^`]|``)+`"
+ACTION = r"RESTRICT|CASCADE|SET NULL|SET DEFAULT|NO ACTION"
+# MariaDB hides constraints in information_schema from a user who may only read, so they are taken from the table's SQL.
+FOREIGN_KEY = re.compile(
+    rf"^  CONSTRAINT {QUOTED} FOREIGN KEY \((?P<columns>(?:{QUOTED}|, ?)+)\) "
+    rf"REFERENCES (?P<table>(?:{QUOTED}\.)?{QUOTED}) \((?P<referenced>(?:{QUOTED}|, ?)+)\)"
+    rf"(?: ON DELETE (?P<delete>{ACTION}))?(?: ON UPDATE (?P<update>{ACTION}))?",
+    re.MULTILINE,
+)
+JSON_CHECK = re.compile(rf"CHECK \(json_valid\(({QUOTED})\)\)")  # MariaDB's JSON is text with this constraint
+NEXT_ID = re.compile(r"^(\) ENGINE=\w+) AUTO_INCREMENT=\d+", re.MULTILINE)
+COLUMNS = """
+    SELECT column_name, data_type, column_type, is_nullable = 'YES', column_default, extra, character_set_name,
+        collation_name, character_maximum_length, numeric_precision, coalesce(numeric_scale, datetime_precision)
+    FROM information_schema.columns WHERE {table} ORDER BY ordinal_position
+"""
+INDEXES = """
+    SELECT index_name, non_unique = 0, column_name, sub_part IS NULL AND index_type = 'BTREE'
+    FROM information_schema.statistics WHERE {table} ORDER BY index_name != 'PRIMARY', index_name, seq_in_index
+"""
+ENGINE = """
+    SELECT table_type, t.engine, e.transactions = 'YES'
+    FROM information_schema.tables t LEFT JOIN information_schema.engines e ON e.engine = t.engine WHERE {table}
+"""
+
+
+@dataclass(frozen=True)
+class Column:
+    name: str
+    type: str  # such as "varchar".  MariaDB's JSON is "json" too
+    declared: str  # such as "varchar(20)"
+    nullable: bool
+    default: str | None  # MariaDB gives SQL, and MySQL a bare value
+    extra: str
+    charset: str | None
+    collation: str | None
+    length: int | None
+    precision: int | None
+    scale: int | None
+
+    @property
+    def is_numbered(self) -> bool:
+        return "auto_increment" in self.extra.lower()
+
+    @property
+    def is_computed(self) -> bool:
+        return "VIRTUAL GENERATED" in self.extra or "STORED GENERATED" in self.extra
+
+    @property
+    def is_boolean(self) -> bool:
+        return self.declared in ("tinyint(1)", "bit(1)")
+
+
+@dataclass
+class Index:
+    name: str
+    unique: bool
+    columns: list[str]
+    is_ordered: bool  # by the whole values of its columns
+
+
+@dataclass(frozen=True)
+class Reference:
+    """A foreign key."""
+
+    columns: tuple[str, ...]
+    table: Name
+    referenced: tuple[str, ...]
+    on_delete: str
+    on_update: str
+
+
+@dataclass
+class Relation:
+    """A table or a view."""
+
+    name: Name
+    definition: str  # its CREATE statement, without what changes with ordinary writes
+    kind: str  # "BASE TABLE", "VIEW", "SYSTEM VERSIONED" or "SEQUENCE"
+    engine: str
+    has_transactions: bool
+    columns: dict[str, Column]
+    indexes: list[Index]  # the primary key first
+    references: list[Reference]
+
+    @property
+    def sql(self) -> str:
+        return qualified(self.name)
+
+    @property
+    def row_keys(self) -> list[Index]:
+        """The indexes that tell all rows apart."""
+        return [i for i in self.indexes if i.unique and not any(self.columns[name].nullable for name in i.columns)]
+
+    def is_unique(self, columns: list[str]) -> bool:
+        return any(index.unique and set(index.columns) <= set(columns) for index in self.indexes)
+
+
+class MissingTable(Unavailable):
+    """A flow's resource does not exist."""
+
+
+def qualified(name: Name) -> str:
+    return ".".join(map(quote, name))
+
+
+def condition(name: Name) -> str:
+    """Selects a table in information_schema."""
+    return f"table_schema = {text_literal(name[0])} AND table_name = {text_literal(name[1])}"
+
+
+class Tables:
+    """Describes a table again only when its definition has changed."""
+
+    def __init__(self, db: Database) -> None:
+        self._db = db
+        self._known: dict[Name, Relation] = {}
+
+    def name_of(self, resource: str) -> Name:
+        database, dot, table = resource.partition(".")
+        return self.folded((database, table) if dot else (self._db.address.database, resource))
+
+    def folded(self, name: Name) -> Name:
+        """The spelling in which names are compared."""
+        return (name[0].lower(), name[1].lower()) if self._db.server.ignores_case else name
+
+    def resource_of(self, name: Name) -> str:
+        is_at_home = name == self.name_of(name[1])
+        return name[1] if is_at_home else ".".join(name)
+
+    def require(self, resource: str) -> Relation:
+        """Raises Unavailable unless it is a table."""
+        table = self.find(self.name_of(resource))
+        if table is None:
+            raise MissingTable(f"The database has no table {resource!r}. Create it, or correct `resource`.")
+        if table.kind in ("VIEW", "SEQUENCE"):
+            raise Unavailable(
+                f"{resource!r} is a {table.kind.lower()}. The hub reads and writes only tables, since only their "
+                "changes are in the log. Name a table in `resource`, with one flow for each table that you need."
+            )
+        return table
+
+    def find(self, name: Name) -> Relation | None:
+        try:
+            definition = NEXT_ID.sub(r"\1", _text(self._db.query(f"SHOW CREATE TABLE {qualified(name)}")[0][1]))
+        except pymysql.MySQLError as error:
+            if error_number(error) in NO_SUCH_TABLE:
+                return None
+            if "SHOW VIEW" not in str(error):
+                raise
+            definition = ""
+        if name not in self._known or self._known[name].definition != definition:
+            if (table := self._describe(name, definition)) is None:
+                return None
+            self._known[name] = table
+        return self._known[name]
+
+    def _describe(self, name: Name, definition: str) -> Relation | None:
+        engines, rows = self._rows(ENGINE, name), self._rows(COLUMNS, name)
+        if not engines:
+            return None
+        kind, engine, has_transactions = engines[0]
+        as_json = {_names(found)[0] for found in JSON_CHECK.findall(definition)}
+        columns = {}
+        for column, type_, declared, nullable, *rest in rows:
+            is_json = column in as_json and type_.endswith("text")
+            columns[column] = Column(column, "json" if is_json else type_.lower(), declared, bool(nullable), *rest)
+        references = [self._reference(name, match) for match in FOREIGN_KEY.finditer(definition)]
+        indexes = [index for index in self._indexes(name) if set(index.columns) <= columns.keys()]
+        return Relation(name, definition, kind, engine or "", bool(has_transactions), columns, indexes, references)
+
+    def _rows(self, query: str, name: Name) -> list[list[Any]]:
+        rows = self._db.query(query.format(table=condition(name)))
+        return [[_text(value) if isinstance(value, bytes) else value for value in row] for row in rows]
+
+    def _indexes(self, name: Name) -> list[Index]:
+        found: dict[str, Index] = {}
+        for index_name, unique, column, is_ordered in self._rows(INDEXES, name):
+            index = found.setdefault(index_name, Index(index_name, bool(unique), [], True))
+            index.columns.append(column)
+            index.is_ordered &= bool(is_ordered)
+        return list(found.values())
+
+    def _reference(self, child: Name, match: re.Match[str]) -> Reference:
+        *database, table = _names(match["table"])
+        parent = self.folded((database[0] if database else child[0], table))
+        actions = (match["delete"] or "NO ACTION", match["update"] or "NO ACTION")
+        return Reference(_names(match["columns"]), parent, _names(match["referenced"]), *actions)
+
+
+def _names(text: str) -> tuple[str, ...]:
+    return tuple(name[1:-1].replace("``", "`") for name in re.findall(QUOTED, text))
+
+
+def _text(value: str | bytes) -> str:
+    return value.decode(errors="replace") if isinstance(value, bytes) else value

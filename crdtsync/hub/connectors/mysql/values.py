@@ -1,0 +1,207 @@
+"""Values between SQL and Python.
+
+`cells` reads the same values from the log.  What Python cannot represent, such as the date 0000-00-00, stays text.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import math
+import re
+import struct
+from collections.abc import Callable
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+import msgspec
+
+from crdtsync.hub import jsontext
+from crdtsync.hub.connectors.mysql.charsets import UTF8, Charsets, utf8
+from crdtsync.hub.connectors.mysql.database import quote, text_literal
+from crdtsync.hub.connectors.mysql.tables import Column
+from crdtsync.hub.json_null import JSON_NULL
+
+Parser = Callable[[bytes], Any]
+
+INTEGERS = {"tinyint": 1, "smallint": 2, "mediumint": 3, "int": 4, "bigint": 8}  # with their bytes
+WHOLE_NUMBERS = frozenset({*INTEGERS, "year", "bit"})
+NUMBERS = WHOLE_NUMBERS | {"decimal", "float", "double"}
+TEMPORAL = ("date", "datetime", "timestamp")
+BOOLEANS = {0: False, 1: True}
+DAY = timedelta(days=1)
+WHOLE_NUMBER = re.compile(r"\s*[-+]?[0-9]{1,100}\s*")
+ZERO_DATE = re.compile(r"(?=0000|.*-00)\d{4}-\d\d-\d\d(?: [\d:.]+)?")
+MEMBER = re.compile(r"'((?:[^']|'')*)'")  # of an ENUM or a SET
+DURATION = re.compile(r"(-?)(\d+):(\d\d):(\d\d)(?:\.(\d{1,6}))?")
+SINGLE = struct.Struct("<f")
+
+_dumps = msgspec.json.Encoder(decimal_format="number").encode
+
+
+class Unfit(ValueError):
+    """The server would store something else for a value, without an error.  The message does not quote the value."""
+
+
+# -- reading
+
+
+def boolean(number: int) -> int:
+    """A TINYINT(1) can hold other numbers too."""
+    return BOOLEANS.get(number, number)
+
+
+def single(number: float) -> float:
+    """The shortest decimal that a FLOAT stores as this number: 0.1 and not 0.10000000149."""
+    packed = SINGLE.pack(number)
+    for digits in (6, 7, 8):
+        short = float(f"{number:.{digits}g}")
+        if abs(short) <= 3.4028235e38 and SINGLE.pack(short) == packed:
+            return short
+    return float(f"{number:.9g}")
+
+
+def time_of(span: timedelta) -> time | timedelta:
+    """A TIME is a time of day where it can be one."""
+    return (datetime.min + span).time() if timedelta() <= span < DAY else span
+
+
+def json_parser(decode: Callable[[bytes], Any], *, keeps_null: bool) -> Parser:
+    def parse(raw: bytes) -> Any:
+        text = decode(raw)
+        try:
+            value = jsontext.loads(text)
+        except ValueError:
+            return text
+        return JSON_NULL if value is None and keeps_null else value
+
+    return parse
+
+
+def _or_text(parse: Callable[[str], Any]) -> Parser:
+    def parse_or_keep(raw: bytes) -> Any:
+        text = utf8(raw)
+        try:
+            return parse(text)
+        except ValueError:
+            return text
+
+    return parse_or_keep
+
+
+def _time(text: str) -> time | timedelta:
+    if not (match := DURATION.fullmatch(text)):
+        raise ValueError("not a time")
+    hours, minutes, seconds = map(int, match.group(2, 3, 4))
+    span = timedelta(hours=hours, minutes=minutes, seconds=seconds, microseconds=int((match[5] or "").ljust(6, "0")))
+    return time_of(-span if match[1] else span)
+
+
+PARSERS: dict[str, Parser] = {
+    **dict.fromkeys((*INTEGERS, "year"), int),
+    "bit": int,
+    "decimal": lambda raw: Decimal(raw.decode()),
+    "float": lambda raw: single(float(raw)),
+    "double": float,
+    "date": _or_text(date.fromisoformat),
+    "datetime": _or_text(datetime.fromisoformat),
+    "timestamp": _or_text(lambda text: datetime.fromisoformat(text).replace(tzinfo=UTC)),
+    "time": _or_text(_time),
+    "uuid": _or_text(UUID),
+    **dict.fromkeys(("inet4", "inet6"), _or_text(lambda text: str(ipaddress.ip_address(text)))),
+}
+
+
+def selection(column: Column) -> str:
+    """SQL for the bytes that `parser_of` takes."""
+    name = quote(column.name)
+    if column.type in ("float", "double"):
+        return f"{name} + 0e0"  # the column itself is printed with fewer digits
+    if column.type == "bit":
+        return f"{name} + 0"
+    return name if column.charset is None or column.charset in UTF8 else f"CAST({name} AS BINARY)"
+
+
+def parser_of(column: Column, charsets: Charsets, *, keeps_null: bool = False) -> Parser:
+    """`keeps_null`: JSON's null is `JSON_NULL`."""
+    if column.is_boolean:
+        return lambda raw: boolean(int(raw))
+    if column.type == "json":
+        return json_parser(charsets.decoder(column.charset or "utf8mb4"), keeps_null=keeps_null)
+    return PARSERS.get(column.type) or charsets.decoder(column.charset or "binary")
+
+
+# -- writing
+
+
+def literal(column: Column, value: Any) -> str:
+    """A value in SQL.  Raises Unfit."""
+    if column.type == "json":
+        return "NULL" if value is None and column.nullable else _json(value)
+    if value is None or value is JSON_NULL:
+        return "NULL"
+    if column.type in NUMBERS:
+        return _number(column, value)
+    if isinstance(value, bytes):
+        return f"X'{value.hex()}'"
+    if column.type in TEMPORAL and isinstance(value, str | datetime):
+        return text_literal(moment(value))
+    text = value if type(value) is str else _text(value)
+    if column.type in ("enum", "set"):
+        text = _members(column, value, text)
+    return text_literal(text)
+
+
+def _json(value: Any) -> str:
+    return text_literal(_dumps(value).decode())
+
+
+def _number(column: Column, value: Any) -> str:
+    if isinstance(value, int):
+        return str(int(value))
+    if isinstance(value, bytes) and column.type == "bit":
+        return f"X'{value.hex()}'"
+    try:
+        number = Decimal(str(value))
+    except ArithmeticError:
+        raise Unfit(f"the column {column.name!r} takes only numbers") from None
+    if not number.is_finite() or math.isinf(float(number)):
+        raise Unfit(f"the column {column.name!r} takes only finite numbers")
+    if column.type in WHOLE_NUMBERS:
+        if number != number.to_integral_value():
+            raise Unfit(f"the column {column.name!r} takes only whole numbers")
+        return str(int(number))
+    if column.type == "decimal" and number.adjusted() > -100:
+        return f"{number:f}"
+    return f"{float(number):.17e}"
+
+
+def moment(value: str | datetime) -> str:
+    """In UTC, which is the session's time zone."""
+    try:
+        given = datetime.fromisoformat(value) if isinstance(value, str) else value
+        return (given.astimezone(UTC).replace(tzinfo=None) if given.tzinfo else given).isoformat(" ")
+    except (ValueError, OverflowError):
+        return str(value)
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, dict | list):
+        return _dumps(value).decode()
+    if isinstance(value, timedelta):
+        seconds, microseconds = divmod(abs(value) // timedelta(microseconds=1), 1_000_000)
+        sign = "-" if value < timedelta() else ""
+        return f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{microseconds:06}"
+    return value.isoformat() if isinstance(value, datetime) else str(value)
+
+
+def _members(column: Column, value: Any, text: str) -> str:
+    """The server takes a number that is no member for the position of one."""
+    if column.type == "set" and isinstance(value, list):
+        text = ",".join(map(str, value))
+    if WHOLE_NUMBER.fullmatch(text) and text not in MEMBER.findall(column.declared):
+        raise Unfit(f"the value is not among those of the column {column.name!r}")
+    return text

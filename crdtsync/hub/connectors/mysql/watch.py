@@ -1,0 +1,57 @@
+"""The tables that the stream follows, and the flows that it cannot read now."""
+
+from __future__ import annotations
+
+import pymysql
+
+from crdtsync.hub.connector import Gap, Unavailable
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.mysql import horizon, requirements
+from crdtsync.hub.connectors.mysql.database import DENIED, error_number, error_text
+from crdtsync.hub.connectors.mysql.position import Position
+from crdtsync.hub.connectors.mysql.rows import Source
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.tables import Name
+
+
+class Watch:
+    def __init__(self, schema: Schema, position: Position) -> None:
+        self.schema, self._position = schema, position
+        self._flows = [flow for flow in schema.flows if flow.inbound]
+        self.names = {flow.resource: schema.tables.name_of(flow.resource) for flow in self._flows}
+        self.sources: dict[Name, list[Source]] = {}  # `table` and `database.table` can be two resources
+        self.blocked: dict[str, str] = {}  # by flow, why
+
+    def look(self) -> list[Gap]:
+        """Read the tables' definitions.  Returns the gaps of those that can be read again."""
+        for obstacle in requirements.server_obstacles(self.schema.db):
+            raise Unavailable(obstacle)
+        status, reasons = horizon.log_status(self.schema.db), {}
+        self.sources = {}
+        for resource, name in self.names.items():
+            try:
+                source = self._source(resource, status)
+            except Unavailable as error:
+                reasons[resource] = str(error)
+            else:
+                self.sources.setdefault(name, []).append(source)
+        self.blocked = {flow.name: reasons[flow.resource] for flow in self._flows if flow.resource in reasons}
+        if reasons and not self.sources:  # the log keeps the changes meanwhile
+            raise Unavailable(next(iter(reasons.values())))
+        returned = [resource for resource in self._position.blocked if resource not in reasons]
+        self._position.blocked = list(reasons)
+        return [Gap(f"The table {resource} could not be read for a while.", resource=resource) for resource in returned]
+
+    def _source(self, resource: str, status: horizon.LogStatus) -> Source:
+        try:
+            source = self.schema.source(resource)
+        except pymysql.MySQLError as error:
+            if error_number(error) not in DENIED:
+                raise
+            raise Unavailable(f"MySQL: {error_text(error)}. `crdtsync hub check` shows what to change.") from None
+        for flow in source.readers:
+            sql.require_columns(flow, source.table.columns)
+        if obstacle := requirements.table_obstacle(source.table, status):
+            raise Unavailable(obstacle)
+        source.restores = self._position.restores
+        return source

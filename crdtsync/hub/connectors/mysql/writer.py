@@ -1,0 +1,159 @@
+"""Writes a batch in one transaction: locks the rows that exist, and then deletes, updates and inserts.
+
+ON DUPLICATE KEY UPDATE is of no use here, since it would change the row that has any of the unique values.  If the
+server refuses a batch, the halves are tried on their own, down to the rows at fault.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import Any
+
+import pymysql
+
+from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.mysql import horizon, keys, refusals, requirements, values
+from crdtsync.hub.connectors.mysql.database import in_groups, quote, quoted
+from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
+from crdtsync.hub.connectors.mysql.rows import RowFormat, version_at
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.numbering import ROW_EXISTS
+from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.spec import Flow
+
+OK, STALE = Result(), Result("stale", ROW_EXISTS)
+PACKET_MARGIN = 1024  # bytes
+
+Results = dict[int, Result]  # by the write's index in the batch
+
+
+class Writer:
+    """For one batch.  `offset` is that of the versions, or None if no flow reads the table."""
+
+    def __init__(self, schema: Schema, flow: Flow, offset: int | None, owners: RowOwners) -> None:
+        self.db, self.flow, self._offset, self.owners = schema.db, flow, offset, owners
+        self.source = schema.source(flow.resource)
+        self.table = table = self.source.table
+        sql.require_columns(flow, table.columns)
+        if obstacle := requirements.engine_obstacle(table):
+            raise Unavailable(obstacle)
+        self.key = KeyColumns(table, sql.key_columns(flow))
+        self._key_format = RowFormat(table, self.key.names, schema.charsets)
+        self._is_unique = table.is_unique(list(self.key.names))
+        self.writes: Sequence[Write] = ()
+        self.keys: dict[int, Key] = {}  # of the writes, as the table stores them
+
+    def write(self, writes: Sequence[Write]) -> list[Result]:
+        """Call it within a transaction."""
+        self.writes = writes
+        results = {index: misfit for index, write in enumerate(writes) if (misfit := self._screen(index, write))}
+        results |= self.attempt([index for index in range(len(writes)) if index not in results])
+        for index, write in enumerate(writes):
+            if write.deleted and index not in results:
+                self.owners.release(keys.texts(self.keys[index]))
+        return [results.get(index, OK) for index in range(len(writes))]
+
+    def _screen(self, index: int, write: Write) -> Result | None:
+        """Note the write's key.  Returns its result if that shows without the server."""
+        if not write.data.keys() <= self.table.columns.keys():
+            return Result("rejected", sql.unknown_column(self.flow, write, self.table.columns))
+        try:
+            key = self.keys[index] = self.key.stored(write.key_data)
+        except (values.Unfit, UnicodeError) as error:
+            return OK if write.deleted else refusals.rejection(error, self.db.server, self.flow)
+        is_allowed = self.owners.allow(write, self.key.given(write.key_data), keys.texts(key), is_converted=True)
+        return None if is_allowed else self.owners.refusal(write)
+
+    def attempt(self, batch: list[int], *, again: bool = True) -> Results:
+        if not batch:
+            return {}
+        try:
+            with self.db.transaction():
+                return self.apply(batch)
+        except (pymysql.MySQLError, values.Unfit, UnicodeError) as error:
+            if not refusals.blames_the_row(error):
+                raise
+            if len(batch) == 1 and again and refusals.is_duplicate(error):
+                return self.attempt(batch, again=False)  # somebody else may have just inserted the key
+            if len(batch) == 1:
+                is_absent = self.writes[batch[0]].deleted and refusals.is_about_characters(error)
+                return {batch[0]: OK if is_absent else refusals.rejection(error, self.db.server, self.flow)}
+        return self.attempt(batch[: len(batch) // 2]) | self.attempt(batch[len(batch) // 2 :])
+
+    def apply(self, batch: list[int]) -> Results:
+        writes, stored = self.writes, self.keys
+        present = self.lock(stored[index] for index in batch)
+        deleted = [stored[index] for index in batch if writes[index].deleted and stored[index] in present]
+        self.db.run(f"DELETE FROM {self.table.sql} WHERE {self.row_with(key)}" for key in deleted)
+        stale = {index: STALE for index in batch if writes[index].only_new and stored[index] in present}
+        live = [index for index in batch if not writes[index].deleted and index not in stale]
+        if not self.flow.creates:
+            live = [index for index in live if stored[index] in present]
+        taken = self._taken([index for index in live if stored[index] not in present], present - {*stored.values()})
+        live = [index for index in live if index not in taken]
+        self.db.run(self._statements(live, present))
+        return stale | taken | self.read_back(live)
+
+    def lock(self, wanted: Iterable[Key]) -> set[Key]:
+        """The keys of the rows that the server takes to have these."""
+        return {self.key.of_row(row) for row in self._select(self._key_format, wanted, "FOR UPDATE")}
+
+    def _select(self, columns: RowFormat, wanted: Iterable[Key], locking: str = "") -> Iterator[dict[str, Any]]:
+        for condition in self.key.any_of(wanted):
+            rows = self.db.raw_rows(f"SELECT {columns.sql} FROM {self.table.sql} WHERE {condition} {locking}")
+            yield from map(columns.parse, list(rows))
+
+    def _taken(self, new: list[int], strangers: set[Key]) -> Results:
+        """The refusals of new keys that the table takes for those of other rows, as by case."""
+        if not (strangers and self._is_unique):
+            return {}
+        return {index: self.owners.refusal(self.writes[index]) for index in new if self.lock([self.keys[index]])}
+
+    def row_with(self, key: Key) -> str:
+        """The condition for a row that exists.  Without a unique index, another may differ only by case."""
+        return self.key.equal(key) if self._is_unique else self.key.identical(key)
+
+    def _statements(self, batch: list[int], present: set[Key]) -> Iterator[str]:
+        """In the order of the batch, since a row may refer to an earlier one."""
+        for exists, group in groupby(batch, lambda index: self.keys[index] in present):
+            if not exists:
+                yield from self.insertions(self.new_row(index, self.writes[index].data) for index in group)
+                continue
+            for index in group:
+                changed = self.literals(self.writes[index].changed)
+                if assignments := [f"{quote(name)} = {v}" for name, v in changed.items() if name not in self.key.names]:
+                    where = self.row_with(self.keys[index])
+                    yield self.sendable(f"UPDATE {self.table.sql} SET {', '.join(assignments)} WHERE {where}")
+
+    def literals(self, data: Mapping[str, Any]) -> dict[str, str]:
+        """Without the columns that the server computes."""
+        pairs = ((self.table.columns[name], value) for name, value in data.items())
+        return {column.name: values.literal(column, value) for column, value in pairs if not column.is_computed}
+
+    def new_row(self, index: int, data: Mapping[str, Any]) -> dict[str, str]:
+        return self.literals({**data, **dict(zip(self.key.names, self.keys[index], strict=True))})
+
+    def insertions(self, rows: Iterable[dict[str, str]]) -> Iterator[str]:
+        """Rows in succession share a statement if they have the same columns."""
+        for names, group in groupby(rows, tuple):
+            for tuples in in_groups(f"({', '.join(row.values())})" for row in group):
+                yield self.sendable(f"INSERT INTO {self.table.sql} ({quoted(names)}) VALUES {', '.join(tuples)}")
+
+    def sendable(self, statement: str) -> str:
+        """The server would close the connection on a larger one."""
+        limit = self.db.server.packet_max - PACKET_MARGIN
+        if 4 * len(statement) > limit and len(statement.encode()) > limit:
+            raise values.Unfit("it is larger than the server's max_allowed_packet")
+        return statement
+
+    def read_back(self, batch: list[int]) -> Results:
+        """The rows are locked, so the end of the log is after every earlier change to them and before this commit."""
+        if self._offset is None or not batch:
+            return {}
+        source, version = self.source, version_at(horizon.logged(self.db).count, self._offset)
+        found = self._select(source.format, [self.keys[index] for index in batch])
+        rows = {self.key.of_row(row): row for row in found}
+        stored = ((index, rows.get(self.keys[index])) for index in batch)
+        return {index: Result("ok", "", source.event(row, version, own=True)) for index, row in stored if row}
