@@ -90,12 +90,12 @@ class Writer:
     def _without_parent(self, write: Write) -> Result:
         missing = self._missing(write)
         assert missing is not None
-        if write.deleted:  # no row can have such a key
-            return Result()
         column, key = missing
+        if write.deleted or any(str(old) == key for name, old in (write.previous or {}).items() if name == column):
+            return Result()  # no row has such a key, as when the parent's rename has given the row its new one
         parent = f"{self._references[column]}:{key}"
         reason = f"{column} refers to {parent}, which {self._flow.system} does not have. It has to get there first."
-        return Result("rejected", reason, curable=True)
+        return Result("rejected", reason, curable=True) if write.previous is None else Result("retry", reason)
 
     def _translated(self, write: Write, id: int | None = None) -> Write:
         """`id` is the row's own.  Without it, the database has yet to number the row."""
