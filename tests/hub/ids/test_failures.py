@@ -1,0 +1,208 @@
+"""Local ids through kills, failovers and restores, and with the operators' tools."""
+
+import os
+import random
+import signal
+import sqlite3
+import time
+from contextlib import closing, contextmanager
+
+import pytest
+
+import crdtsync
+from crdtsync.hub import state
+from crdtsync.hub.connectors.sqlite import SQLite
+from crdtsync.hub.operations import actions, undo
+from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.operations.selection import Selection
+from tests.hub.helpers import ready, rows, until
+from tests.hub.ids.databases import Database, errors, hub_file, letters, until_all, until_names
+from tests.hub.test_kills import HubProcess
+
+TABLES = ("customers", "orders")
+
+
+class Doomed(SQLite):
+    """Kills its process just after the commit that inserts Ben, unless a file says that it has done so."""
+
+    @contextmanager
+    def transaction(self):
+        with super().transaction():
+            yield
+        marker = self.folder / "killed"
+        if self.numbering().query("SELECT 1 FROM customers WHERE name = 'Ben'") and not marker.exists():
+            marker.touch()
+            os.kill(os.getpid(), signal.SIGKILL)
+
+
+def copy(source, target):
+    with closing(sqlite3.connect(source)) as one, closing(sqlite3.connect(target)) as other:
+        one.backup(other)
+
+
+def test_a_kill_just_after_an_insert_does_not_repeat_it(hub, office, till, tmp_path):
+    both = [db.create(*TABLES) for db in (office, till)]
+    till.add("Ada")
+    office.add("Ben")
+    office.order("Ben", "tea")
+    text = hub_file(*both, tables=TABLES)
+    doomed = till.settings.replace('"sqlite"', f'"{__name__}:Doomed"')
+    (tmp_path / "hub.toml").write_text(text.replace(till.settings, doomed))
+    with closing(HubProcess(tmp_path, 0)) as process:
+        process.start()
+        assert process.process.wait(60) == -signal.SIGKILL
+    with crdtsync.open(tmp_path / "node") as node, hub(text, node=node):
+        office("UPDATE customers SET name = 'Benno' WHERE name = 'Ben'")
+        until_all(both, Database.orders, [("Benno", "tea")])
+        until_names(both, "Ada", "Benno")
+
+
+def test_a_hub_that_takes_over_with_an_old_state_inserts_nothing_twice(hub, office, other, tmp_path):
+    both = [db.create(*TABLES) for db in (office, other)]
+    office.add("Ada")
+    text = hub_file(*both, tables=TABLES)
+    with crdtsync.open(tmp_path / "first") as node, ready(hub(text, node=node)):
+        until_names(both, "Ada")
+        node.map("customers:web").update({"name": "Ben"})
+        node.map("orders:web").update({"customer": "web", "item": "tea"})
+        until_all(both, Database.orders, [("Ben", "tea")])
+    other.add("Cleo")
+    with crdtsync.open(tmp_path / "second") as node, ready(hub(text, node=node)) as running:
+        until_names(both, "Ada", "Ben", "Cleo")
+        other("UPDATE orders SET item = 'jam'")
+        until_all(both, Database.orders, [("Ben", "jam")])
+        assert node.map("orders:web").value == {"customer": "web", "item": "jam"}
+        assert letters(running) == []
+
+
+def test_an_insert_that_the_log_shows_before_queries_do_is_not_a_new_record(hub, office, branch):
+    both = [office.create(), branch.create()]
+    office.add("Ada")
+    running = ready(hub(hub_file(*both)))
+    until_names(both, "Ada")
+    try:
+        branch("ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+        branch("SELECT pg_reload_conf()")
+        until(lambda: branch("SHOW synchronous_standby_names") == [("absent",)])
+        office.add("Ben")
+        until(lambda: branch("SELECT 1 FROM pg_locks WHERE NOT granted"))  # the stream waits for the commit
+    finally:
+        branch("ALTER SYSTEM RESET synchronous_standby_names")
+        branch("SELECT pg_reload_conf()")
+    branch.add("Cleo")
+    until_names(both, "Ada", "Ben", "Cleo")
+    assert "customers:branch-2" not in running.node
+
+
+def test_after_a_restore_new_rows_do_not_overwrite_the_lost_ones(hub, office, till, tmp_path):
+    both = [db.create(*TABLES) for db in (office, till)]
+    office.add("Ada")
+    text = hub_file(*both, tables=TABLES)
+    running = ready(hub(text))
+    until_names(both, "Ada")
+    copy(till.path, tmp_path / "backup")
+    lost = till.add("Ben")
+    until_names(both, "Ada", "Ben")
+    office.add("Cleo")
+    until_names(both, "Ada", "Ben", "Cleo")
+    running.stop()
+    copy(tmp_path / "backup", till.path)
+    assert till.add("Dev") == lost
+    till.order("Dev", "tea")
+    running = hub(text)
+    until(lambda: rows(running, state.OPEN_CONFLICTS))
+    (conflict,) = rows(running, state.OPEN_CONFLICTS)
+    actions.resolve(running.pipeline.state, conflict["id"], by="me", reason="Keep them.", side="hub")
+    until_names(both, "Ada", "Ben", "Cleo", "Dev")
+    until_all(both, Database.orders, [("Dev", "tea")])
+    assert letters(running) == []
+
+
+@pytest.mark.long
+def test_a_database_without_its_pairs_is_matched_again_under_another_name(hub, office, till):
+    both = [office.create(), till.create()]
+    office.add("Ada")
+    till.add("Ben")
+    running = hub(hub_file(*both))
+    until_names(both, "Ada", "Ben")
+    till("DROP TABLE crdtsync_till_ids")
+    office.add("Cleo")
+    until(lambda: "another name" in errors(running))
+    running.stop()
+    till.name = "shop"
+    hub(hub_file(*both, entity='ids = "local"\nmatch = "name"'))
+    till("UPDATE customers SET email = 'ben@example.com' WHERE name = 'Ben'")
+    until_names(both, "Ada", "Ben", "Cleo")
+
+
+def test_undo_and_reconcile_work_with_the_keys_of_the_hub(hub, office, other):
+    both = [db.create(*TABLES) for db in (office, other)]
+    office.add("Ada")
+    other.add("Ben")
+    other.order("Ben", "tea")
+    running = ready(hub(hub_file(*both, tables=TABLES)))
+    store = running.pipeline.state
+    until_all(both, Database.orders, [("Ben", "tea")])
+    until_names(both, "Ada", "Ben")
+    ids, since = [db.ids() for db in both], time.time()
+    office("DELETE FROM orders")
+    office("DELETE FROM customers WHERE name = 'Ben'")
+    until_names(both, "Ada")
+    with undo.plan(store, Selection(system="office", since=since - 0.01)) as plan:
+        assert undo.execute(store, plan, by="me", reason="A slip.")["status"] == "done"
+    until_all(both, Database.orders, [("Ben", "tea")])
+    assert [db.ids() for db in both] == ids
+
+    def findings():
+        return [(result["read"], result["different"]) for result in Reconciler(store, running.config).with_store()]
+
+    until(lambda: findings() == [(2, 0), (1, 0)] * 2)
+
+
+@pytest.mark.long
+def test_two_creations_are_a_conflict_also_on_different_nodes(crdtsync_cluster, hub, office, till):
+    nodes, both = list(crdtsync_cluster(2)), [office.create(), till.create()]
+    for db, node in zip(both, nodes, strict=True):
+        db.settings += f'\nnodes = ["{node.name}"]'
+    office.add("Ada")
+    text = hub_file(*both, entity="")
+    hubs = [ready(hub(text, node=node)) for node in nodes]
+    until_names(both, "Ada")
+    for running in hubs:
+        running.stop()
+    assert office.add("Ben") == till.add("Cleo")
+    hubs = [hub(text, node=node) for node in nodes]
+    until(lambda: rows(hubs[0], state.OPEN_CONFLICTS))
+    office("UPDATE customers SET name = 'Ada L' WHERE id = 1")
+    until(lambda: till.names() == ["Ada L", "Cleo"])
+    assert office.names() == ["Ada L", "Ben"]
+
+
+@pytest.mark.long
+def test_three_databases_create_rows_while_the_hub_is_killed(office, till, branch, tmp_path):
+    databases, chance, orders = [db.create(*TABLES) for db in (office, till, branch)], random.Random(1), []
+    (tmp_path / "hub.toml").write_text(hub_file(*databases, tables=TABLES))
+
+    def create(db):
+        name = f"{db.name} {len(orders)}"
+        db.add(name)
+        db.order(name, f"for {name}")
+        orders.append((name, f"for {name}"))
+
+    for _ in range(8):
+        with closing(HubProcess(tmp_path, 0)) as process:
+            process.start()
+            copied = len(till.names()) - sum(name.startswith("till") for name, _ in orders)
+            create(office)
+            deadline = time.monotonic() + 120
+            while sum(not name.startswith("till") for name in till.names()) == copied:
+                assert time.monotonic() < deadline
+                create(chance.choice(databases))
+                time.sleep(0.05)
+            for _ in range(chance.randrange(10)):
+                create(chance.choice(databases))
+    with closing(HubProcess(tmp_path, 0)) as process:
+        process.start()
+        until(lambda: all(len(db.orders()) >= len(orders) for db in databases))
+        until_all(databases, Database.orders, sorted(orders))
+        until_names(databases, *(name for name, _ in orders))
