@@ -90,7 +90,7 @@ def show(store: State, output: str, id: str) -> None:
     Printer(output).one(row, [*details_of(details, DETAILS), "", *lines_of(sides, columns)])
     if output == "table" and row["status"] == "open":
         choice = "--value COUNT" if row["kind"] == "negative" else "(--side SIDE | --value VALUE)"
-        choice = "--side SIDE" if row["flow"] else choice
+        choice = "--side SIDE" if row["flow"] or row["kind"] == "creation" else choice
         say()
         say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
 
@@ -140,4 +140,6 @@ def _outcome(row: Row) -> str:
         return "The resolution is queued, and no hub has applied it yet. See: crdtsync hub status"
     if row["flow"]:
         return safe(f"Resolved {row['id']} for {row['flow']}: {row['value']}")
+    if row["kind"] == "creation":
+        return safe(f"Resolved {row['id']} for {row['entity']}:{row['key']}. {row['value']}")
     return safe(f"Resolved {row['id']}: {row['field']} of {row['entity']}:{row['key']} is {as_json(row['value'])}.")
