@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import closing
+from itertools import chain
 from typing import Any
 
 from crdtsync.errors import ConfigError
@@ -13,6 +14,7 @@ from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
+from crdtsync.hub.ids.checks import problems as id_problems
 from crdtsync.hub.spec import HubConfig
 
 Row = dict[str, Any]
@@ -89,7 +91,7 @@ def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
     try:
         with closing(new_connector(config, name)) as connector:
             found += connector.validate()
-            for problem in _connected(connector) if connect else ():
+            for problem in chain(_connected(connector), id_problems(config, connector)) if connect else ():
                 if problem not in found:
                     found.append(problem)
     except Unavailable as error:

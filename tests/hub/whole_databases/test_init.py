@@ -67,6 +67,20 @@ def test_two_ways_get_local_ids_and_follow_them_through_other_keys(database, tmp
     }
 
 
+def test_a_target_that_cannot_take_a_table_gets_none_that_holds_its_ids(database, tmp_path):
+    source, target = database("sqlite", "main"), database("sqlite")
+    source.run(
+        *(
+            f"CREATE TABLE {name} (id INTEGER PRIMARY KEY, up INT REFERENCES {up})"
+            for name, up in ("aa", "ba", "cb", "dd")
+        )
+    )
+    target.run("CREATE TABLE a (code TEXT PRIMARY KEY)")
+    done = init(tmp_path, source, target, options=["--two-way"])
+    assert "a exists there, but lacks the key column 'id'" in done.err and "Left out c for branch" in done.err
+    assert [flow.entity for flow in crdtsync.hub.load(tmp_path / "hub.toml").flows_of("branch")] == ["d"]
+
+
 def test_tables_are_chosen_by_name_and_pattern(database, tmp_path):
     source, target = database("sqlite", "main"), database("sqlite")
     source.run(*(f"CREATE TABLE {name} (id INT PRIMARY KEY)" for name in ("orders", "order_lines", "users", "other")))

@@ -46,7 +46,20 @@ def target_of(address: Address, tables: Sequence[TableDefinition], source: Addre
             target.left_out[subject.table.name] = reason
         else:
             target.placements.append(Placement(subject, existing.name, _shared(subject, existing), exists=True))
+    _leave_out_dependents(target, subjects)
     return target
+
+
+def _leave_out_dependents(target: Target, subjects: list[Subject]) -> None:
+    """A local id cannot be translated for a database that lacks its table."""
+    while True:
+        absent = {each.name for each in subjects if each.has_local_ids and each.table.name in target.left_out}
+        dependents = [each for each in target.placements if absent.intersection(each.subject.foreign_keys.values())]
+        if not dependents:
+            return
+        for placement in dependents:
+            target.placements.remove(placement)
+            target.left_out[placement.subject.table.name] = "it holds the ids of a table that is left out there"
 
 
 def _has_table(subjects: list[Subject], name: str) -> bool:
