@@ -9,7 +9,7 @@ import psycopg2
 from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Problem
-from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors import sql, table_modes
 from crdtsync.hub.connectors.postgres.database import Database, MissingTable, NotATable, Relation, table_name
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, obstacles
@@ -39,20 +39,6 @@ MAY_PUBLISH = """
 """
 
 
-def validate(flows: Sequence[Flow]) -> Iterator[Problem]:
-    for flow in flows:
-        yield from sql.flow_problems(flow)
-        mode = flow.options.mode
-        if (direction := {"outbox": "in", "history": "out"}.get(mode, flow.direction)) != flow.direction:
-            yield Problem(f'mode = "{mode}" needs direction = "{direction}".', flow, "mode")
-        same = [other for other in flows if other.resource == flow.resource and other.inbound and flow.inbound]
-        if same and same[0].options != flow.options:
-            yield Problem(f"All flows that read {flow.resource} need the same `mode` and options.", flow, "mode")
-        written = sql.columns_in([*flow.key_paths, *flow.map.values()]) if mode == "history" else []
-        for name in flow.options.history_columns.keys() & written:
-            yield Problem(f"The hub maintains the column {name!r} of a history table. Map to another.", flow, "map")
-
-
 def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iterator[Problem]:
     user, published = quote(db.one("SELECT current_user")), {}
     if publication.flows:
@@ -72,8 +58,7 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
             yield Problem(f"The role cannot use the schema of {flow.resource}. Run: {grant}", flow, "resource")
             continue
         yield from _privileges(db, flow, table, user)
-        yield from _columns(flow, table)
-        yield from _unfilled(db, flow, table)
+        yield from _columns(db, flow, table)
         yield from sequence_problems(db, flow) if flow.outbound and flow.options.mode != "history" else ()
         for reason in hidden_rows(db, table, flow, flows) if flow.options.mode != "outbox" or flow.backfill else ():
             yield Problem(reason, flow, "resource", warning=not (flow.inbound and flow.backfill))
@@ -165,39 +150,20 @@ def _own_columns(flow: Flow) -> dict[str, str]:
 
 
 def _create_table(flow: Flow) -> str:
-    options, keys = flow.options, sql.key_columns(flow)
-    columns = dict.fromkeys([*(name for _, name in sql.missing_columns(flow, ())), *sql.unmapped_fields(flow)], "text")
-    columns |= _own_columns(flow)
-    primary = {"outbox": [options.id_column], "history": [*keys, options.valid_from_column]}.get(options.mode, keys)
+    columns = dict.fromkeys(sql.named_columns(flow), "text") | _own_columns(flow)
     definitions = ", ".join(f"{quote(name)} {kind}" for name, kind in columns.items())
-    return f"CREATE TABLE {table_name(flow.resource)} ({definitions}, PRIMARY KEY ({quoted(primary)}));"
+    primary = quoted(table_modes.primary_key(flow))
+    return f"CREATE TABLE {table_name(flow.resource)} ({definitions}, PRIMARY KEY ({primary}));"
 
 
-def _columns(flow: Flow, table: Relation) -> Iterator[Problem]:
-    missing = {name: (key, "text") for key, name in sql.missing_columns(flow, table.columns)}
-    missing |= {name: ("mode", kind) for name, kind in _own_columns(flow).items() if name not in table.columns}
-    for name, (key, kind) in missing.items():
-        fix = f"ALTER TABLE {table.sql} ADD COLUMN {quote(name)} {kind};"
-        yield Problem(f"The table {table.name} has no column {name!r}. Correct `{key}`, or run: {fix}", flow, key)
-    yield from sql.field_problems(
-        flow,
-        [name for name in table.columns if name not in _own_columns(flow) or name in flow.fields],
-        lambda name: f"ALTER TABLE {table.sql} ADD COLUMN {quote(name)} text;",
-    )
+def _columns(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
+    def add_column(name: str, kind: str) -> str:
+        return f"ALTER TABLE {table.sql} ADD COLUMN {quote(name)} {kind};"
 
-
-def _unfilled(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
-    """A column that every new row needs, and that a flow with a map does not write."""
-    if not (flow.outbound and flow.creates and flow.map) or sql.transforms_out(flow):
-        return
-    paths = [path for field, path in flow.map.items() if field not in flow.read_only]
-    written = {*sql.columns_in([*flow.key_paths, *paths]), *_own_columns(flow)}
-    for name in (name for (name,) in db.query(REQUIRED, table.oid) if name not in written):
-        message = (
-            f"The flow cannot create rows in {table.name}, because it does not write the column {name!r}, which is "
-            "NOT NULL and has no default. Add it to `map`, give it a default, or set creates = false."
-        )
-        yield Problem(message, flow, "map", warning=True)
+    own = _own_columns(flow)
+    yield from table_modes.column_problems(flow, table.name, table.columns, own, add_column)
+    required = [name for (name,) in db.query(REQUIRED, table.oid) if name not in own]
+    yield from table_modes.unfilled_columns(flow, table.name, required)
 
 
 def _key(flow: Flow, table: Relation) -> Iterator[Problem]:
