@@ -40,11 +40,8 @@ class Progress:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         """Places the cursor of a flow that is new, or has a new `since`."""
         self._store, self._log, self._flow = pipeline.state, pipeline.change_log, route.flow
-        # Only a flow that had to wait for the state's format has no start yet.  The log begins where that was raised.
-        start = change_starts.load(self._store, self._flow.name, route.fingerprint)
-        self.start = start or change_starts.note(
-            self._store, self._flow, route.fingerprint, self._log.start(self._flow.entity) or time.time()
-        )
+        # The start is stored already, unless a hub with another version of the file has removed it.
+        self.start = change_starts.note(self._store, self._flow, route.fingerprint, time.time())
         cursor = cursors.load(self._store, self._flow.name, route.fingerprint) if self.start.has_cursor else None
         self._cursor = cursor or Cursor(self._flow.entity, route.fingerprint, {}, 0)
         if cursor is None:

@@ -13,7 +13,7 @@ from crdtsync.hub.connector import Result
 from crdtsync.hub.outbound.change_items import ChangeItems
 from crdtsync.hub.outbound.change_progress import Refusal
 from crdtsync.hub.outbound.change_reader import Step
-from crdtsync.hub.outbound.delivery import spans_of
+from crdtsync.hub.outbound.delivery import OUTCOMES, spans_of
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.weights import LARGE_BYTES_MAX
 from crdtsync.hub.outbound.writer import Writer
@@ -113,7 +113,7 @@ class Sender:
     def _measure(self, items: list[Item], results: list[Result], forced: bool) -> None:
         stats, name, now = self._pipeline.stats, self._flow.name, time.time()
         for status, number in Counter([result.status for result in results]).items():
-            stats.count(name, "out", {"ok": "delivered", "retry": "retried", "rejected": "dead"}[status], number)
+            stats.count(name, "out", OUTCOMES[status], number)
         if not forced:
             times = [item.write.time for item, result in zip(items, results, strict=True) if result.status == "ok"]
             stats.latency(name, "total", [now - changed for changed in times if changed >= self._measures_from])

@@ -77,13 +77,19 @@ def publish(pipeline: Pipeline) -> None:
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
     rows.put(state.CONFIG, {"entities": _plain(config.entities), "systems": systems, "flows": flows})
-    for route in pipeline.routes.values():
-        if route.flow.deliver == "changes" and rows.get(state.FORMAT_KEY) >= 2:
-            change_starts.note(pipeline.state, route.flow, route.fingerprint, time.time())
+    if rows.get(state.FORMAT_KEY) >= 2:
+        note_starts(pipeline)
     for entity, links in pipeline.links.items():
         rows.put(state.LINKS + entity, links)
     if pipeline.cipher is not None:
         rows.put(state.KEY_CHECK, pipeline.cipher.seal("key", state.KEY_CHECK))
+
+
+def note_starts(pipeline: Pipeline) -> None:
+    """New flows that deliver every change begin now.  At format 1 they cannot, since the log has no values."""
+    for route in pipeline.routes.values():
+        if route.flow.deliver == "changes":
+            change_starts.note(pipeline.state, route.flow, route.fingerprint, time.time())
 
 
 def _plain(value: Any) -> Any:

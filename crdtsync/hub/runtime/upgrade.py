@@ -21,6 +21,7 @@ from msgspec import Struct
 from crdtsync.hub import state
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.state import State
 from crdtsync.hub.worker import WAKE, Worker
 
@@ -72,6 +73,7 @@ def raise_format(pipeline: Pipeline) -> None:
         if not cursors.load_all(store):  # hubs of format 1 have left gaps in the change log
             store.rows.delete_all(store.bucket.keys(state.CHANGES))
         pipeline.change_log.start_anew(pipeline.config.entities)
+        reconfiguration.note_starts(pipeline)
         store.rows.put(state.FORMAT_KEY, state.FORMAT)
     log.info("The hub's state has format %d now. Earlier versions of crdtsync cannot run this hub.", state.FORMAT)
 

@@ -130,6 +130,15 @@ def test_a_flow_that_first_runs_late_has_missed_nothing(hub, systems, tmp_path):
             until(lambda: statuses(systems, "A") == ["new"])
 
 
+def test_a_flow_that_comes_with_an_upgrade_begins_when_the_format_is_raised(hub, systems, tmp_path):
+    with crdtsync.open(tmp_path / "node") as node:
+        state.State(node).rows.put(state.FORMAT_KEY, 1)
+        with ready(hub(hub_file(), node=node)) as running:
+            put_statuses(systems, "A", *LIFE)
+            sent(running, systems)
+            assert statuses(systems, "A") == LIFE and not rows(running, state.DEAD_LETTERS)
+
+
 def test_a_since_before_the_start_of_the_log_is_reported(hub, systems):
     running = ready(hub(hub_file(None)))
     put_statuses(systems, "A", "new")
