@@ -2,8 +2,10 @@
 
 import ast
 import socket
+import ssl
 import uuid
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
@@ -19,6 +21,7 @@ from crdtsync.hub.connectors import neo4j
 from crdtsync.hub.operations.sameness import same
 from crdtsync.testing.connectors import SinkContract
 from tests.hub.contract import relayed  # noqa: F401
+from tests.hub.servers.certificate import self_signed
 from tests.hub.servers.neo4j import DATABASE, PASSWORD, USER, graph_server  # noqa: F401
 from tests.system.integration.waiting import until
 
@@ -84,6 +87,7 @@ def test_it_uses_only_the_public_kit():
                 assert is_public or not (node.level or node.module.startswith("crdtsync")), path
 
 
+BOLT_GREETING = bytes.fromhex("6060b017")
 LOCAL = "bolt://127.0.0.1:7687"
 
 
@@ -115,6 +119,25 @@ def test_a_server_that_says_nothing_is_unavailable():
         url = f"bolt://127.0.0.1:{silent.getsockname()[1]}"
         with connect(url, flow("item"), "timeout = '50ms'") as graph, pytest.raises(Unavailable, match="`timeout`"):
             graph.check()
+
+
+@pytest.mark.parametrize("is_trusted", [True, False])
+def test_the_servers_certificate_is_verified(tmp_path, is_trusted):
+    certificate, key = self_signed(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+
+    def first_bytes(listener):
+        with suppress(OSError), listener.accept()[0] as plain, context.wrap_socket(plain, server_side=True) as client:
+            return client.recv(4)
+        return b""
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as thread:
+        listener.settimeout(30)
+        received, url = thread.submit(first_bytes, listener), f"bolt+s://127.0.0.1:{listener.getsockname()[1]}"
+        with connect(url, flow("item"), f"ca_file = '{certificate}'" * is_trusted) as graph, pytest.raises(Unavailable):
+            graph.check()
+        assert received.result() == (BOLT_GREETING if is_trusted else b"")
 
 
 def test_a_missing_authority_is_reported():
