@@ -50,6 +50,7 @@ nav:
       - guide/import-export.md
       - guide/hub.md
       - guide/hub-databases.md
+      - guide/hub-ids.md
       - guide/hub-operations.md
       - guide/hub-verification.md
       - guide/hub-history.md
