@@ -2,6 +2,8 @@
 
 cdef enum:
     KEY_BYTES_MAX = 180
+    REFERENCE_BYTES_MIN = 50  # of `pieces.Reference.text`
+    REFERENCE_BYTES_MAX = 64
 
 
 cdef frozenset SIMPLE = frozenset({type(None), bool, bytes, Datetime, _datetime.date, UUID})
@@ -141,6 +143,8 @@ cdef class ColumnReader:
         cdef Time real
         if 0x80 <= kind < 0xA0 or 0xDC <= kind <= 0xDF or kind == 0xC8 or kind == 0xC9:  # containers, long extensions
             return False
+        if kind == 0xD9:  # a text of 32 to 255 bytes
+            return not may_be_reference(text_in(value))
         if kind == 0xCB:
             return take_time(&value, &real) and real.seconds == real.seconds
         if not (0xD4 <= kind <= 0xD8 or kind == 0xC7):
@@ -180,7 +184,10 @@ cdef class ColumnReader:
             elif kind is Decimal:
                 if not value.is_finite():
                     return False
-            elif not (kind is str or kind is int or kind in SIMPLE):
+            elif kind is str:
+                if REFERENCE_BYTES_MIN <= len(<str>value) <= REFERENCE_BYTES_MAX and "large:1:" in <str>value:
+                    return False
+            elif not (kind is int or kind in SIMPLE):
                 return False
         return True
 
@@ -189,6 +196,13 @@ cdef class ColumnReader:
             return len(self.codec.pack(values)) <= self.bytes_max
         except ValueError:
             return False
+
+
+cdef inline bint may_be_reference(Span text) noexcept:
+    """Whether a text looks like the reference to a large value, which no system may send."""
+    if not REFERENCE_BYTES_MIN <= text.size <= REFERENCE_BYTES_MAX:
+        return False
+    return memcmp(text.data, b"large:1:", 8) == 0 or memcmp(text.data, b"pii:1:large:1:", 14) == 0
 
 
 cdef object plain_key(part):

@@ -19,7 +19,7 @@ from crdtsync.hub.pages import Origin
 from crdtsync.hub.pieces import Pieces, Reference
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.upkeep import pieces as upkeep
-from tests.hub.helpers import flow, ready, rows, settle, system, until
+from tests.hub.helpers import flow, packed, ready, rows, settle, system, until
 
 KEY = {"PII_KEY": base64.b64encode(bytes(range(32))).decode()}
 MIB = 1 << 20
@@ -144,6 +144,17 @@ def test_a_record_beyond_a_limit_is_a_dead_letter(hub, systems, fields, data, re
     until(lambda: rows(running, state.DEAD_LETTERS))
     (letter,) = rows(running, state.DEAD_LETTERS)
     assert reason in letter["reason"] and letter["payload"] and not stored_keys(running.node)
+
+
+@pytest.mark.parametrize("packs", [False, True])
+@pytest.mark.parametrize("reference", [f"large:1:{'0' * 40}:9", f"pii:1:large:1:{'0' * 40}:999999999"])
+def test_a_reference_is_also_refused_among_ordinary_changes(hub, systems, reference, packs):
+    running = ready(hub(hub_file("")))
+    for key, body in (("A", "Lamp"), ("B", reference)):
+        event = Event("", {"id": key, "body": body}, version=1, time=1)
+        systems["erp"].emit(packed(event) if packs else event)
+        until(lambda: f"item:{key}" in running.node or rows(running, state.DEAD_LETTERS))  # noqa: B023
+    assert [letter["key"] for letter in rows(running, state.DEAD_LETTERS)] == ["B"]
 
 
 def test_a_large_webhook_is_quarantined_and_replayed_and_leaves_no_pieces(hub, systems):
