@@ -1,6 +1,7 @@
 import pytest
 
-from tests.hub.ids.databases import Postgres, SQLite
+from tests.hub.ids.databases import MariaDB, Postgres, SQLite
+from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
 from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 
@@ -19,7 +20,12 @@ def branch(postgres_dsn):  # noqa: F811
     return Postgres("branch", postgres_dsn)
 
 
-@pytest.fixture(params=["till", pytest.param("branch", marks=pytest.mark.long)])
+@pytest.fixture
+def depot(mariadb_url):  # noqa: F811
+    return MariaDB("depot", mariadb_url)
+
+
+@pytest.fixture(params=["till", *(pytest.param(name, marks=pytest.mark.long) for name in ("branch", "depot"))])
 def other(request):
-    """A SQLite file, and then a PostgreSQL database."""
+    """A database of each kind."""
     return request.getfixturevalue(request.param)

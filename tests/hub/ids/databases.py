@@ -1,17 +1,17 @@
-"""A small shop's tables in SQLite and PostgreSQL, and hub files for them."""
+"""A small shop's tables in each kind of database, and hub files for them."""
 
 import sqlite3
 from contextlib import closing
 
 from crdtsync.hub import state
 from tests.hub.helpers import rows, until
-from tests.hub.servers.postgres import execute
+from tests.hub.servers import mysql, postgres
 
 TABLES = {
-    "customers": "id {id}, name text, email text, referrer integer REFERENCES customers ON UPDATE CASCADE",
-    "orders": "id {id}, customer integer NOT NULL REFERENCES customers ON UPDATE CASCADE, item text",
-    "friends": "a integer NOT NULL REFERENCES customers ON UPDATE CASCADE, b integer NOT NULL REFERENCES customers, "
-    "PRIMARY KEY (a, b)",
+    "customers": "id {id}, name text, email text, referrer integer REFERENCES customers (id) ON UPDATE CASCADE",
+    "orders": "id {id}, customer integer NOT NULL REFERENCES customers (id) ON UPDATE CASCADE, item text",
+    "friends": "a integer NOT NULL REFERENCES customers (id) ON UPDATE CASCADE, "
+    "b integer NOT NULL REFERENCES customers (id), PRIMARY KEY (a, b)",
 }
 ENTITIES = {
     "customers": 'ids = "local"\nforeign_keys = { referrer = "customers" }',
@@ -32,7 +32,7 @@ class Database:
         return max(self(f"INSERT INTO customers (name) VALUES {values} RETURNING id"))[0]
 
     def order(self, name, item):
-        self(f"INSERT INTO orders (customer, item) SELECT id, '{item}' FROM customers WHERE name = '{name}'")
+        self(f"INSERT INTO orders (customer, item) VALUES ({self.ids()[name]}, '{item}')")
 
     def ids(self):
         return dict(self("SELECT name, id FROM customers"))
@@ -66,7 +66,18 @@ class Postgres(Database):
         self.settings = f'type = "postgres"\ndsn = "{dsn}"\nslot = "{dsn.rpartition("/")[2]}"'
 
     def __call__(self, statement):
-        return execute(self.dsn, statement)
+        return postgres.execute(self.dsn, statement)
+
+
+class MariaDB(Database):
+    id = "integer AUTO_INCREMENT PRIMARY KEY"
+
+    def __init__(self, name, url):
+        self.name, self.url = name, url
+        self.settings = f'type = "mariadb"\nurl = "{url}"'
+
+    def __call__(self, statement):
+        return mysql.execute(self.url, statement)
 
 
 def hub_file(*databases, tables=("customers",), entity=None, directions=None):

@@ -6,6 +6,7 @@ import signal
 import sqlite3
 import time
 from contextlib import closing, contextmanager
+from itertools import count
 
 import pytest
 
@@ -179,30 +180,39 @@ def test_two_creations_are_a_conflict_also_on_different_nodes(crdtsync_cluster, 
 
 
 @pytest.mark.long
-def test_three_databases_create_rows_while_the_hub_is_killed(office, till, branch, tmp_path):
-    databases, chance, orders = [db.create(*TABLES) for db in (office, till, branch)], random.Random(1), []
+def test_rows_come_and_go_in_every_database_while_the_hub_is_killed(office, till, branch, depot, tmp_path):
+    databases, chance, numbers = [db.create(*TABLES) for db in (office, till, branch, depot)], random.Random(1), count()
     (tmp_path / "hub.toml").write_text(hub_file(*databases, tables=TABLES))
+    alive = {}  # by name, the database that has created the customer
 
     def create(db):
-        name = f"{db.name} {len(orders)}"
+        name = f"{db.name} {next(numbers)}"
         db.add(name)
         db.order(name, f"for {name}")
-        orders.append((name, f"for {name}"))
+        alive[name] = db
+        return name
+
+    def work():
+        """The latest rows are deleted, so that SQLite hands their ids out again."""
+        if chance.random() < 0.7 or len(alive) < 2:
+            create(chance.choice(databases))
+        elif (name := chance.choice(list(alive)[-3:])) != awaited:
+            db = alive.pop(name)
+            id = db.ids()[name]
+            db(f"DELETE FROM orders WHERE customer = {id}")
+            db(f"DELETE FROM customers WHERE id = {id}")
+        time.sleep(0.05)
 
     for _ in range(8):
         with closing(HubProcess(tmp_path, 0)) as process:
             process.start()
-            copied = len(till.names()) - sum(name.startswith("till") for name, _ in orders)
-            create(office)
-            deadline = time.monotonic() + 120
-            while sum(not name.startswith("till") for name in till.names()) == copied:
+            awaited, deadline = create(office), time.monotonic() + 120
+            while awaited not in till.names():
                 assert time.monotonic() < deadline
-                create(chance.choice(databases))
-                time.sleep(0.05)
-            for _ in range(chance.randrange(10)):
-                create(chance.choice(databases))
+                work()
+            for _ in range(chance.randrange(20)):
+                work()
     with closing(HubProcess(tmp_path, 0)) as process:
         process.start()
-        until(lambda: all(len(db.orders()) >= len(orders) for db in databases))
-        until_all(databases, Database.orders, sorted(orders))
-        until_names(databases, *(name for name, _ in orders))
+        until_all(databases, Database.orders, sorted((name, f"for {name}") for name in alive))
+        until_names(databases, *alive)

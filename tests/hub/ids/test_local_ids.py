@@ -18,7 +18,7 @@ def friends(db):
     return sorted(db("SELECT x.name, y.name FROM friends JOIN customers x ON x.id = a JOIN customers y ON y.id = b"))
 
 
-@pytest.mark.parametrize("other", ["till", "branch"], indirect=True)
+@pytest.mark.parametrize("other", ["till", "branch", pytest.param("depot", marks=pytest.mark.long)], indirect=True)
 def test_rows_with_the_same_id_stay_apart_and_keep_their_references(hub, office, other):
     both = [db.create(*TABLES) for db in (office, other)]
     office.add("Ada")
