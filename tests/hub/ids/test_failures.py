@@ -41,6 +41,7 @@ def copy(source, target):
         one.backup(other)
 
 
+@pytest.mark.long
 def test_a_kill_just_after_an_insert_does_not_repeat_it(hub, office, till, tmp_path):
     both = [db.create(*TABLES) for db in (office, till)]
     till.add("Ada")
@@ -76,6 +77,7 @@ def test_a_hub_that_takes_over_with_an_old_state_inserts_nothing_twice(hub, offi
         assert letters(running) == []
 
 
+@pytest.mark.long
 def test_an_insert_that_the_log_shows_before_queries_do_is_not_a_new_record(hub, office, branch):
     both = [office.create(), branch.create()]
     office.add("Ada")
@@ -136,6 +138,7 @@ def test_a_database_without_its_pairs_is_matched_again_under_another_name(hub, o
     until_names(both, "Ada", "Ben", "Cleo")
 
 
+@pytest.mark.long
 def test_undo_and_reconcile_work_with_the_keys_of_the_hub(hub, office, other):
     both = [db.create(*TABLES) for db in (office, other)]
     office.add("Ada")

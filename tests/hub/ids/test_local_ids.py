@@ -49,6 +49,7 @@ def test_rows_with_the_same_id_stay_apart_and_keep_their_references(hub, office,
     assert letters(running) == []
 
 
+@pytest.mark.long
 def test_rows_that_refer_to_each_other_are_inserted(hub, office, other):
     both = [office.create(), other.create()]
     other.add("Ada", "Ben", "Cleo")
@@ -121,6 +122,7 @@ def test_a_row_that_gets_the_id_of_a_deleted_one_is_a_new_record(hub, office, ti
     assert "customers:2" not in running.node
 
 
+@pytest.mark.long
 def test_the_hub_takes_no_id_whose_changes_are_still_unread(hub, office, till):
     both = [office.create(), till.create()]
     office.add("Ada")
@@ -136,6 +138,7 @@ def test_the_hub_takes_no_id_whose_changes_are_still_unread(hub, office, till):
     assert till.ids()["Ben"] != brief
 
 
+@pytest.mark.long
 def test_a_changed_id_changes_no_row_elsewhere(hub, office, other):
     both = [db.create(*TABLES) for db in (office, other)]
     office.add("Ada", "Ben")
@@ -157,6 +160,7 @@ def test_a_changed_id_changes_no_row_elsewhere(hub, office, other):
     assert letters(running) == []
 
 
+@pytest.mark.long
 def test_records_from_the_store_get_an_id_in_each_database(hub, office, other):
     both = [db.create("customers", "orders") for db in (office, other)]
     running = ready(hub(hub_file(*both, tables=["customers", "orders"])))
@@ -167,6 +171,7 @@ def test_records_from_the_store_get_an_id_in_each_database(hub, office, other):
     assert office.ids()["Ben"] == 40
 
 
+@pytest.mark.long
 def test_a_target_that_is_only_written_has_its_own_ids_or_the_keys(hub, office, till, branch):
     office.create("customers", "orders").add("Ada")
     branch.create("customers", "orders", id="integer PRIMARY KEY")

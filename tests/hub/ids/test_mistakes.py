@@ -4,6 +4,8 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub import parse
+from crdtsync.hub.operations.check import check
+from tests.hub.ids.databases import hub_file
 
 FILE = """\
 [entities.customer]
@@ -61,3 +63,15 @@ def test_a_mistake_is_reported_with_its_line(tmp_path, old, new, line, message):
     with pytest.raises(ConfigError) as raised:
         parse(FILE.replace(old, new), tmp_path / "hub.toml")
     assert any(f"hub.toml:{line}:" in each and message in each for each in str(raised.value).splitlines())
+
+
+def test_the_check_names_a_key_that_is_not_generated_and_a_column_that_cannot_hold_keys(office, till, tmp_path):
+    office.create(*("customers", "orders"), id="BIGINT PRIMARY KEY")
+    till.create("orders")
+    copy = '[[flows]]\nsystem = "till"\nentity = "orders"\ndirection = "out"\nresource = "orders"\n'
+    text = f"{hub_file(office, tables=['customers', 'orders'])}[systems.till]\n{till.settings}\n{copy}"
+    (tmp_path / "hub.toml").write_text(text)
+    findings = str(list(check(tmp_path / "hub.toml")))
+    assert "the database does not generate customers.id" in findings
+    assert "orders.customer gets keys of customers" in findings
+    assert "orders.id gets keys" not in findings

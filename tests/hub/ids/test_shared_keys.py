@@ -115,6 +115,7 @@ def test_sequences_move_past_what_the_hub_writes_and_never_back(hub, office, bra
     assert branch("INSERT INTO customers DEFAULT VALUES RETURNING id, number, ticket") == [(5000000001, 501, 11)]
 
 
+@pytest.mark.long
 def test_a_sequence_that_advances_hands_out_no_number_twice(branch):
     from crdtsync.hub.connectors.postgres.database import Database as Connection  # these need psycopg2
     from crdtsync.hub.connectors.postgres.ids import sequences_of
@@ -140,6 +141,7 @@ def test_a_sequence_that_advances_hands_out_no_number_twice(branch):
     assert set(taken).isdisjoint(number for numbers in reserved for number in numbers)
 
 
+@pytest.mark.long
 def test_a_role_that_may_not_set_the_sequence_is_warned_and_still_writes(hub, office, branch, tmp_path):
     role = branch.dsn.rpartition("/")[2]
     branch.create()(f"CREATE ROLE {role} LOGIN; GRANT ALL ON customers TO {role}")
