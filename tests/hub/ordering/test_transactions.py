@@ -1,0 +1,165 @@
+"""Each commit in a copy is a state that its source had."""
+
+import random
+
+import pytest
+
+from crdtsync.hub import Unavailable
+from crdtsync.hub.commit import batches
+from crdtsync.hub.connectors.postgres import replication
+from crdtsync.hub.connectors.sqlite import database as sqlite_database
+from crdtsync.hub.logs import boundaries, cursors
+from crdtsync.hub.operations import actions
+from crdtsync.hub.outbound.ordered import group, window
+from crdtsync.hub.outbound.ordered.transaction import Transaction
+from tests.hub.helpers import ready, until
+from tests.hub.ordering.support import ORDERS, await_equal, contents, hub_file, letters, series
+
+TABLES = ["lines", "orders"]
+
+
+class Copy:
+    """Records the source after each of its transactions, and the target after each of the hub's."""
+
+    def __init__(self, source, target, hub, monkeypatch):
+        self.source, self.target, self._hub = source, target, hub
+        for each in source, target:
+            each.run(ORDERS.format(""))
+        self.states, self.commits = [contents(source, TABLES)], []
+        write = Transaction.write
+
+        def write_and_look(transaction, connector):
+            write(transaction, connector)
+            if transaction.has_written and "copy.lines" in transaction.parts:
+                self.commits.append(contents(target, TABLES))
+
+        monkeypatch.setattr(Transaction, "write", write_and_look)
+
+    def start(self, **options):
+        self.running = ready(self._hub(hub_file(self.source, self.target, TABLES, **options)))
+        self.store = self.running.pipeline.state
+        until(lambda: len(list(self.store.rows.items("~hub/copied/copy."))) == 2)
+
+    def run(self, script):
+        self.source.run(script)
+        self.states.append(contents(self.source, TABLES))
+
+    def hold(self, monkeypatch):
+        """Keep both flows from writing until the returned function is called."""
+        turn, waiting = group.Group.turn, []
+        monkeypatch.setattr(group.Group, "turn", lambda *_: waiting.append(True))
+        until(lambda: waiting)
+        return lambda: monkeypatch.setattr(group.Group, "turn", turn)
+
+    def logged(self):
+        return sum(end.count for _, _, end in self.running.pipeline.change_log.segments())
+
+    def check(self):
+        """Returns the places of the commits among the source's states."""
+        until(lambda: self.commits and self.commits[-1] == self.states[-1])
+        places = [self.states.index(commit) for commit in self.commits]
+        assert places == sorted(places) and not letters(self.running)
+        return places
+
+
+@pytest.fixture
+def copy(request, database, hub, monkeypatch):
+    return Copy(database(getattr(request, "param", "sqlite")), database("sqlite"), hub, monkeypatch)
+
+
+both_sources = pytest.mark.parametrize("copy", ["postgres", "sqlite"], indirect=True)
+
+
+def order_with_lines(number, count):
+    lines = f"{series(count)} INSERT INTO lines SELECT {1000 * number} + i, {number}, i FROM n"
+    return f"INSERT INTO orders VALUES ({number}, 'new'); {lines}"
+
+
+def test_a_backlog_is_delivered_as_the_states_that_the_source_had(copy, monkeypatch):
+    monkeypatch.setattr(window, "CHANGES_MIN", 1)
+    copy.start()
+    release, choices = copy.hold(monkeypatch), random.Random(1)
+    copy.run(order_with_lines(9, 1))
+    for step in range(30):
+        number, logged = choices.randrange(1, 4), copy.logged()
+        if not copy.source.rows(f"SELECT 1 FROM orders WHERE id = {number}"):
+            script = order_with_lines(number, 3)
+        elif choices.random() < 0.3:
+            script = f"DELETE FROM lines WHERE parent = {number}; DELETE FROM orders WHERE id = {number}"
+        else:
+            script = f"UPDATE lines SET amount = nullif({step % 3}, 0) WHERE id % 2 = {step % 2}"
+        copy.run(f"{script}; UPDATE orders SET status = 'step {step}'")
+        until(lambda: copy.running.node.get("orders:9") == {"status": f"step {step}"})  # noqa: B023
+        assert copy.logged() > logged
+    actions.deliver_again(copy.store, "copy.orders", ["1", "2", "3", "9"])  # as verification does
+    actions.deliver_again(copy.store, "copy.lines", ["9001", "1001", "2002"])
+    release()
+    assert len(set(copy.check())) > 5
+
+
+@both_sources
+@pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+def test_a_transaction_of_several_pages_arrives_whole(copy, monkeypatch, two_way):
+    monkeypatch.setattr(replication, "PAGE_EVENTS", 7)
+    monkeypatch.setattr(sqlite_database, "PAGE_ROWS", 7)
+    copy.start(two_way=two_way)
+    for number in range(1, 4):
+        copy.run(order_with_lines(number, 120))
+    copy.check()
+
+
+@both_sources
+def test_a_page_that_was_stored_in_part_is_held_back_across_a_restart(copy, monkeypatch):
+    copy.start()
+    monkeypatch.setattr(batches, "BATCH_BYTES", 1)
+    write = batches.Committer._write
+
+    def fail_at_the_lines(committer, parts, ignored_by):
+        if any(part.entity == "lines" for part in parts):
+            raise Unavailable("Killed.")
+        write(committer, parts, ignored_by)
+
+    monkeypatch.setattr(batches.Committer, "_write", fail_at_the_lines)
+    copy.run(order_with_lines(1, 40))
+    until(lambda: copy.running.node.get("orders:1"))
+    copy.running.stop()
+    copy.start()
+    turn, turns = group.Group.turn, []
+    monkeypatch.setattr(group.Group, "turn", lambda *given: turns.append(turn(*given)))
+    until(lambda: len(turns) > 1)
+    assert not copy.commits
+    monkeypatch.setattr(batches.Committer, "_write", write)
+    assert copy.check() == [1]
+    until(lambda: not list(copy.store.rows.items(boundaries.OPEN)))
+
+
+def test_the_rest_of_a_transaction_is_not_awaited_for_ever(copy, monkeypatch):
+    monkeypatch.setattr(group, "OPEN_SECONDS", 0.1)
+    copy.start()
+    actions.pause(copy.store, "erp")
+    with copy.running.pipeline.lock:
+        copy.running.pipeline.boundaries.begin("erp")
+        copy.running.pipeline.boundaries.keep_open("erp", 10**20)
+    copy.running.node.map("orders:1")["status"] = "from a service"
+    until(lambda: copy.target.rows("SELECT status FROM orders") == [("from a service",)])
+
+
+@pytest.mark.parametrize(("module", "limit", "size"), [(window, "RECORDS_MAX", 20), (group, "BYTES_MAX", 2000)])
+def test_a_transaction_beyond_the_limit_is_split_in_order(copy, monkeypatch, caplog, module, limit, size):
+    monkeypatch.setattr(module, limit, size)
+    monkeypatch.setattr(sqlite_database, "PAGE_ROWS", 10)
+    copy.start(keys={"lines": "batch_size = 10"})
+    copy.run(f"{order_with_lines(1, 50)}; {order_with_lines(2, 50)}")
+    await_equal(copy.source, copy.target, TABLES)
+    assert len(copy.commits) > 2 and "dead letter" not in caplog.text
+
+
+def test_a_flow_that_retention_has_overtaken_copies_its_records_again(copy, monkeypatch):
+    copy.start()
+    release, log = copy.hold(monkeypatch), copy.running.pipeline.change_log
+    copy.run(order_with_lines(1, 3))
+    until(lambda: copy.logged() == 4)
+    log.remove(list(log.expired(float("inf"), 0)))
+    release()
+    await_equal(copy.source, copy.target, TABLES)
+    until(lambda: len(cursors.load_all(copy.store)) == 2)
