@@ -12,13 +12,14 @@ from itertools import pairwise
 import pytest
 import redis
 
-from crdtsync.hub import Flow, Request, Transition, Write, parse
+from crdtsync.hub import Flow, Request, Transition, Write, parse, state
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.debezium.decoder import Decoder, Message
+from crdtsync.hub.operations import letters
 from tests.hub.connectors.messaging import flow, hub_file
 from tests.hub.connectors.test_http import BEARER, INBOUND, api  # noqa: F401
-from tests.hub.helpers import ready, until
+from tests.hub.helpers import ready, rows, until
 from tests.hub.servers import sample
 from tests.hub.servers.kafka import kafka  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
@@ -179,7 +180,7 @@ def periods(dsn):
 
 def test_one_transaction_becomes_an_entry_and_a_period_for_each_of_its_changes(hub, postgres_dsn, orders):
     text, entries = orders
-    ready(hub(text))
+    running = ready(hub(text))
     updates = [f"UPDATE orders SET status = '{status}'" for status in LIFE[1:]]
     execute(postgres_dsn, "; ".join(["INSERT INTO orders VALUES (1, 'new', 5)", *updates, "UPDATE orders SET id = 2"]))
     until(lambda: periods(postgres_dsn) == [*((1, status, False) for status in LIFE), (2, "shipped", True)])
@@ -187,6 +188,12 @@ def test_one_transaction_becomes_an_entry_and_a_period_for_each_of_its_changes(h
     states = [{"id": "1", "status": status, "total": 5} for status in LIFE]
     expected = [*pairwise([None, *states, None]), (None, states[-1] | {"id": "2"})]
     assert [(body["old"], body["new"]) for _, body in entries()] == expected
+
+    execute(postgres_dsn, "UPDATE orders SET status = 'lost'; UPDATE orders SET status = 'found'")
+    until(lambda: periods(postgres_dsn)[-1] == (2, "found", True))
+    execute(postgres_dsn, "ALTER TABLE history DROP CONSTRAINT history_status_check")
+    (outcome,) = letters.replay(running.pipeline.state, [each["id"] for each in rows(running, state.DEAD_LETTERS)])
+    assert outcome["status"] == "failed" and "later period" in outcome["reason"]
 
 
 @pytest.mark.long

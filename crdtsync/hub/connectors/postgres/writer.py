@@ -229,6 +229,7 @@ class Writer:
         def stamped(write: Write) -> dict[str, Any]:
             return {**write.data, start: datetime.fromtimestamp(write.time or time.time(), UTC), version: write.version}
 
+        late = self._overtaken(transaction, batch)
         for deleted in (True, False):
             chosen = [index for index in batch if writes[index].deleted == deleted and not writes[index].erase]
             for row_set in self._row_sets(chosen, [stamped(writes[index]) for index in chosen]):
@@ -249,4 +250,18 @@ class Writer:
                     opening = {start: f"coalesce((SELECT max({boundary}) {periods}), {row[start]})", current: "true"}
                     is_closed = f"NOT EXISTS (SELECT {periods} AND {t_current})"
                     transaction.add(self._insertion(row | opening, f"{relation} WHERE {is_new} AND {is_closed}"))
-        return {}
+        return late
+
+    def _overtaken(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+        """The rejections of replayed changes that come too late.  Like any old write, they change nothing."""
+        writes, version, found = self.writes, self.flow.options.version_column, []
+        replayed = [
+            index
+            for index in batch
+            if writes[index].forced and (one := writes[index].transition) and one.kind != "snapshot"
+        ]
+        for rows in self._row_sets(replayed, [{version: writes[index].version} for index in replayed]):
+            is_later = f"{self.same_key} AND t.{quote(version)} > {rows.columns[version]}"
+            found += transaction.query(f"SELECT v.n FROM {rows.relation} JOIN {self.table.rows} t ON {is_later}")
+        reason = "The history table has a later period of the record. Add this one by hand, and drop the letter."
+        return {index: Result("rejected", reason) for (index,) in found}
