@@ -22,7 +22,7 @@ def require(system: str) -> None:
 
 
 def test_group_has_every_hub_target() -> None:
-    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {f"H{n}" for n in range(1, 9)}
+    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {f"H{n}" for n in range(1, 11)}
 
 
 def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -58,7 +58,13 @@ def test_debezium_reads_every_change(tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("workload", "system"),
-    [("hub-tables", "hub-one-way"), ("hub-tables", "hub-verifying"), ("hub-verification", "hub-one-way")],
+    [
+        ("hub-tables", "hub-one-way"),
+        ("hub-tables", "hub-verifying"),
+        ("hub-tables", "hub-pgbench"),
+        ("hub-tables", "hub-mariadb"),
+        ("hub-verification", "hub-one-way"),
+    ],
 )
 def test_one_way_hub_copies_the_table(workload: str, system: str, tmp_path: Path) -> None:
     require(system)

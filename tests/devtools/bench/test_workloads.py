@@ -29,7 +29,8 @@ MAY_BE_ZERO = {
     "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
     "reader_cpu",
 }  # fmt: skip
-SLOW = {"debezium", "hub-one-way", "hub-settled"}  # these systems have `long` tests in test_hub.py
+# These systems have `long` tests in test_hub.py.
+SLOW = {"debezium", "hub-mariadb", "hub-pgbench", "hub-one-way", "hub-settled"}
 
 
 @pytest.mark.parametrize("found", ALL, ids=IDS)

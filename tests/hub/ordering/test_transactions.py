@@ -114,14 +114,14 @@ def test_a_page_that_was_stored_in_part_is_held_back_across_a_restart(copy, monk
     monkeypatch.setattr(batches, "BATCH_BYTES", 1)
     write = batches.Committer._write
 
-    def fail_at_the_lines(committer, parts, ignored_by):
-        if any(part.entity == "lines" for part in parts):
+    def fail_at_the_end(committer, parts, ignored_by):
+        if any("1150" in part.keys for part in parts):
             raise Unavailable("Killed.")
         write(committer, parts, ignored_by)
 
-    monkeypatch.setattr(batches.Committer, "_write", fail_at_the_lines)
-    copy.run(order_with_lines(1, 40))
-    until(lambda: copy.running.node.get("orders:1"))
+    monkeypatch.setattr(batches.Committer, "_write", fail_at_the_end)
+    copy.run(order_with_lines(1, 150))
+    until(lambda: copy.running.node.get("lines:1001"))
     copy.running.stop()
     copy.start()
     turn, turns = group.Group.turn, []

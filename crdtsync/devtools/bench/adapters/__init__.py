@@ -54,6 +54,8 @@ ADAPTERS = {
     "hub-one-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubOneWay"),
     "hub-verifying": ("crdtsync.devtools.bench.adapters.table_copies", "HubVerifying"),
     "hub-two-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWay"),
+    "hub-pgbench": ("crdtsync.devtools.bench.adapters.bank", "HubBank"),
+    "hub-mariadb": ("crdtsync.devtools.bench.adapters.mariadb", "HubFromMariaDB"),
     "postgres-replication": ("crdtsync.devtools.bench.adapters.table_copies", "LogicalReplication"),
     "hub-settled": ("crdtsync.devtools.bench.adapters.settled_stores", "SettledHub"),
     "crdtsync-orders": ("crdtsync.devtools.bench.adapters.settled_stores", "DirectOrders"),

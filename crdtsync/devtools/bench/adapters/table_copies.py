@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import Protocol
 
 import crdtsync
 from crdtsync.devtools.bench.adapters import postgres_server
@@ -16,6 +17,16 @@ from crdtsync.devtools.bench.adapters.orders import COLUMNS, TABLE, Orders
 from crdtsync.devtools.bench.adapters.postgres_server import Postgres
 from crdtsync.devtools.bench.adapters.servers import wait_until
 from crdtsync.devtools.bench.results import Check
+
+
+class Written(Protocol):
+    """The table to which a backlog is written."""
+
+    def insert(self, ids: range, at_once: int) -> None: ...
+
+    def update(self, ids: range, at_once: int) -> None: ...
+
+    def versions(self) -> object: ...
 
 
 class TableCopy(Adapter):
@@ -30,6 +41,7 @@ class TableCopy(Adapter):
             self.source = Orders(resources.enter_context(closing(Postgres(directory / "source"))))
             self.target = Orders(resources.enter_context(closing(Postgres(directory / "target"))))
             self._resources = resources.pop_all()
+        self.written: Written = self.source
 
     @classmethod
     def missing(cls) -> str:
@@ -42,6 +54,10 @@ class TableCopy(Adapter):
     def wait_for(self, done: Callable[[], object]) -> None:
         """Wait until `done` is true. Raises EnvironmentFault if the system ends or the wait times out."""
         raise NotImplementedError
+
+    def is_equal(self) -> bool:
+        """Return whether the target has what the source has."""
+        return self.source.contents() == self.target.contents()
 
     def checks(self) -> list[Check]:
         """Return the system's own checks of a run."""
@@ -99,12 +115,10 @@ class HubOneWay(TableCopy):
         """Return the hub file. Apart from `flow_settings`, it has the defaults."""
         fields = ", ".join(f'{name} = "lww"' for name in COLUMNS)
         text = f"entities.{ENTITY}.fields = {{ {fields} }}\n"
-        tables = {"source": self.source, "target": self.target}
-        for (name, table), direction in zip(tables.items(), self.directions, strict=True):
+        for name, direction in zip(("source", "target"), self.directions, strict=True):
             text += f"""
                 [systems.{name}]
-                type = "postgres"
-                dsn = "{table.server.dsn}"
+                {self.settings(name)}
                 [[flows]]
                 name = "{name}"
                 system = "{name}"
@@ -114,6 +128,11 @@ class HubOneWay(TableCopy):
                 {self.flow_settings}
             """
         return text
+
+    def settings(self, name: str) -> str:
+        """Return the keys of the system "source" or "target"."""
+        table = self.source if name == "source" else self.target
+        return f'type = "postgres"\ndsn = "{table.server.dsn}"'
 
     def launch(self) -> None:
         """Start the hub's process, without waiting for its backfill."""

@@ -123,7 +123,9 @@ class Group:
 
     def _read_tables(self) -> Tables:
         if self._tables is None:
-            self._tables = Tables([member.flow for member in self._system], self._worker.connector)
+            self._tables = Tables(
+                self._pipeline.config, [member.flow for member in self._system], self._worker.connector
+            )
             self._tables_read_at = time.monotonic()
         return self._tables
 

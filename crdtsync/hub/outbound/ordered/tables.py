@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub import expressions
 from crdtsync.hub.catalogue import TableDefinition
+from crdtsync.hub.config.ids import column_of, path_of
 from crdtsync.hub.connector import Connector, Write
 from crdtsync.hub.pages import Item
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
 
 
 @dataclass(frozen=True)
@@ -41,11 +41,11 @@ class Table:
 
 
 class Tables:
-    def __init__(self, flows: Sequence[Flow], connector: Connector) -> None:
+    def __init__(self, config: HubConfig, flows: Sequence[Flow], connector: Connector) -> None:
         """Raises Unavailable.  A table that is missing has only the references of its entity."""
         catalogue = connector.catalogue() if connector.can("catalogue") else None
         definitions = {flow.name: catalogue.table(flow.resource) if catalogue else None for flow in flows}
-        self._tables = {flow.name: _describe(flow, flows, definitions) for flow in flows}
+        self._tables = {flow.name: _describe(config, flow, flows, definitions) for flow in flows}
         for name, table in self._tables.items():
             table.ancestors = self._reachable(name, lambda _: True)
             for reference in table.references:
@@ -111,12 +111,10 @@ def _depth_first(parents: list[list[int]]) -> Iterator[int]:
                 path.append(parent)
 
 
-def _column(path: str) -> str:
-    return (expressions.plain_path(path) or (path,))[0]
-
-
-def _describe(flow: Flow, flows: Sequence[Flow], definitions: Mapping[str, TableDefinition | None]) -> Table:
-    table, keys = Table(), set(map(_column, flow.key_paths))
+def _describe(
+    config: HubConfig, flow: Flow, flows: Sequence[Flow], definitions: Mapping[str, TableDefinition | None]
+) -> Table:
+    table, keys = Table(), set(map(column_of, flow.key_paths))
     found: list[tuple[tuple[str, ...], str, tuple[str, ...]]] = []
     if (definition := definitions[flow.name]) is not None:
         table.nullable = {column.name for column in definition.columns if column.nullable} - keys
@@ -126,10 +124,10 @@ def _describe(flow: Flow, flows: Sequence[Flow], definitions: Mapping[str, Table
             parents = [name for name, other in definitions.items() if other and other.name == key.table]
             found += [(key.columns, parent, key.referenced) for parent in parents]
     for name, entity in flow.foreign_keys.items():
-        column = _column(flow.map.get(name, name))
+        column = column_of(path_of(config, flow, name))
         table.referring.add(column)
         targets = [other for other in flows if other.entity == entity and len(other.key_paths) == 1]
-        found += [((column,), other.name, (_column(other.key_paths[0]),)) for other in targets]
+        found += [((column,), other.name, (column_of(other.key_paths[0]),)) for other in targets]
     for columns, parent, referenced in dict.fromkeys(found):
         nullable = tuple(name for name in columns if name in table.nullable)
         table.references.append(Reference(columns, parent, referenced, nullable))
