@@ -409,7 +409,9 @@ class Consumer:
         self.close()
 
 
-def list_consumers(local: LocalReplica, bucket: str | None, name: str | None = None) -> list[ConsumerInfo]:
+def list_consumers(
+    local: LocalReplica, bucket: str | None, name: str | None = None, *, count: bool = True
+) -> list[ConsumerInfo]:
     """List the consumers of a bucket (None: all), or the one called `name`. Corrupt rows hide a bucket's consumers."""
     store, found = local.store, []
     if bucket is not None:
@@ -423,12 +425,12 @@ def list_consumers(local: LocalReplica, bucket: str | None, name: str | None = N
             for rowkey, image in rows:
                 if (position := cursor.read(image)) is not None:
                     age = max(store.core.now_ms() - ms_of_stamp(row_latest(image)[0]), 0) / 1000
-                    lag = _lag(local, each, position)
+                    lag = _lag(local, each, position, LAG_STEPS if count else 0)
                     found.append(ConsumerInfo(each, cursor.name_of(rowkey), position.prefix, *lag, age))
     return found
 
 
-def _lag(local: LocalReplica, bucket: str, position: Cursor) -> tuple[str, int, bool]:
+def _lag(local: LocalReplica, bucket: str, position: Cursor, steps: int) -> tuple[str, int, bool]:
     """Return a consumer's state, its lag, and whether the lag is exact."""
     store, lag = local.store, 0
     state = "streaming" if position.resume is None else "snapshot"
@@ -437,7 +439,7 @@ def _lag(local: LocalReplica, bucket: str, position: Cursor) -> tuple[str, int, 
         after = position_of(local, bucket, position)
         with store.lock:
             scan = LogScan(store, bucket, position.prefix.encode(), False, after, LAG_STEPS * WINDOW)
-        for _ in range(LAG_STEPS):
+        for _ in range(steps):
             if scan.done:
                 break
             with store.lock:

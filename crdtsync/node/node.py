@@ -303,10 +303,13 @@ class Node(TypedAccessors, BulkCalls):
             name, prefix, records=records, values=values, snapshot=snapshot, batch_size=batch_size
         )
 
-    def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
-        """List the consumers of one bucket, or of all, with their lag as this node sees it."""
+    def consumers(self, *, bucket: str | None = None, count: bool = True) -> list[ConsumerInfo]:
+        """List the consumers of one bucket, or of all, with their lag as this node sees it.
+
+        Without `count` the log is not read, and a lag is only an upper bound.
+        """
         self.local.check()
-        return list_consumers(self.local, None if bucket is None else self.bucket(bucket).name)
+        return list_consumers(self.local, None if bucket is None else self.bucket(bucket).name, count=count)
 
     def delete_consumer(self, name: str, *, bucket: str = DEFAULT_BUCKET) -> None:
         """Delete a consumer's cursor on all members. An unknown consumer is ignored. Raises InvalidKey."""

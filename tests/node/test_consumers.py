@@ -218,6 +218,14 @@ def test_batches_are_bounded_in_bytes_and_a_large_object_appears_once(node: Node
     assert batches[-1].changes[0].value == set(range(6000))
 
 
+def test_a_lag_that_is_not_counted_is_an_upper_bound(node: Node) -> None:
+    node.consumer("c", "other:", snapshot=False)
+    fill(node, 30)
+    (counted,), (bound,) = node.consumers(), node.consumers(count=False)
+    assert (counted.lag, counted.lag_exact) == (0, True)
+    assert (bound.name, bound.lag >= 30, bound.lag_exact) == ("c", True, False)
+
+
 def test_a_long_lag_is_an_upper_bound(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consumers, "LAG_STEPS", 1)
     node.consumer("c", snapshot=False)
