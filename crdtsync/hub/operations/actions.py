@@ -34,8 +34,9 @@ def pause(store: State, name: str, *, by: str = "") -> list[str]:
     """
     hub = describe(store)
     flows = hub.flows_named(name)
-    for flow in flows:
-        store.rows.put(state.PAUSED + flow.name, {"time": time.time(), "by": by})
+    with store.bucket.batch():  # so that a database gets no transaction for only some of its tables
+        for flow in flows:
+            store.rows.put(state.PAUSED + flow.name, {"time": time.time(), "by": by})
     store.node.sync()
     unread = {flow.system for flow in flows if flow.inbound}
     return [flow.name for flow in hub.flows if flow in flows or (flow.inbound and flow.system in unread)]

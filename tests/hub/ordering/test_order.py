@@ -1,12 +1,14 @@
 """Related rows reach a database that has the same constraints as their source, without a dead letter."""
 
 import logging
+from contextlib import closing
 
+import psycopg2
 import pytest
 
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.outbound.ordered import retries
+from crdtsync.hub.outbound.ordered import retries, writers
 from tests.hub.helpers import until
 from tests.hub.ordering.support import ORDERS, await_equal, hub_file, letters, series
 
@@ -67,7 +69,7 @@ def test_tables_that_refer_to_each_other(source, target, hub, no_letters, two_wa
     target.run(f"""{shops.format("")};
         CREATE TABLE staff (id integer PRIMARY KEY, shop integer NOT NULL REFERENCES shops);
         ALTER TABLE shops ADD manager integer REFERENCES staff""")
-    source.run("INSERT INTO shops VALUES (1, 1); INSERT INTO staff VALUES (1, 1), (2, 1)")
+    source.run(";".join(f"{series(40)} INSERT INTO {table} SELECT i + 10, i + 10 FROM n" for table in tables))
     hub(hub_file(source, target, tables, two_way=two_way))
     await_equal(source, target, tables)
     source.run("DELETE FROM shops; DELETE FROM staff; INSERT INTO shops VALUES (2, 3); INSERT INTO staff VALUES (3, 2)")
@@ -177,3 +179,18 @@ def test_a_flow_that_fails_is_paused_or_has_its_own_pace_stops_no_other(source, 
     source.run("UPDATE missing SET name = 'b'")
     await_equal(source, target, ["missing"])
     until(lambda: status.status(running.pipeline.state)["healthy"])
+
+
+def test_a_locked_table_is_set_apart(source, database, hub, monkeypatch):
+    monkeypatch.setattr(writers, "SLOW_SECONDS", 0.1)
+    target, tables = database("postgres"), ["locked", "plain"]
+    target.settings = target.settings.replace(" }", ', timeout = "1s" }')
+    for each in source, target:
+        each.run(";".join(f"CREATE TABLE {table} (id integer PRIMARY KEY, name text)" for table in tables))
+    running = hub(hub_file(source, target, tables, keys={"locked": "verify = false"}))
+    with closing(psycopg2.connect(target.dsn)) as holder:
+        holder.cursor().execute("LOCK locked IN EXCLUSIVE MODE")
+        source.run(";".join(f"INSERT INTO {table} VALUES (1, 'a')" for table in tables))
+        await_equal(source, target, ["plain"])
+        assert running.workers()["out/copy.locked"]["failures"]
+    await_equal(source, target, tables)

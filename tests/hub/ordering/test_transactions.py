@@ -10,7 +10,7 @@ from crdtsync.hub.connectors.postgres import replication
 from crdtsync.hub.connectors.sqlite import database as sqlite_database
 from crdtsync.hub.logs import boundaries, cursors
 from crdtsync.hub.operations import actions
-from crdtsync.hub.outbound.ordered import group, window
+from crdtsync.hub.outbound.ordered import finder, group, pieces, window
 from crdtsync.hub.outbound.ordered.transaction import Transaction
 from tests.hub.helpers import ready, until
 from tests.hub.ordering.support import ORDERS, await_equal, contents, hub_file, letters, series
@@ -134,7 +134,7 @@ def test_a_page_that_was_stored_in_part_is_held_back_across_a_restart(copy, monk
 
 
 def test_the_rest_of_a_transaction_is_not_awaited_for_ever(copy, monkeypatch):
-    monkeypatch.setattr(group, "OPEN_SECONDS", 0.1)
+    monkeypatch.setattr(finder, "OPEN_SECONDS", 0.1)
     copy.start()
     actions.pause(copy.store, "erp")
     with copy.running.pipeline.lock:
@@ -144,7 +144,7 @@ def test_the_rest_of_a_transaction_is_not_awaited_for_ever(copy, monkeypatch):
     until(lambda: copy.target.rows("SELECT status FROM orders") == [("from a service",)])
 
 
-@pytest.mark.parametrize(("module", "limit", "size"), [(window, "RECORDS_MAX", 20), (group, "BYTES_MAX", 2000)])
+@pytest.mark.parametrize(("module", "limit", "size"), [(window, "RECORDS_MAX", 20), (pieces, "BYTES_MAX", 2000)])
 def test_a_transaction_beyond_the_limit_is_split_in_order(copy, monkeypatch, caplog, module, limit, size):
     monkeypatch.setattr(module, limit, size)
     monkeypatch.setattr(sqlite_database, "PAGE_ROWS", 10)
@@ -163,3 +163,49 @@ def test_a_flow_that_retention_has_overtaken_copies_its_records_again(copy, monk
     release()
     await_equal(copy.source, copy.target, TABLES)
     until(lambda: len(cursors.load_all(copy.store)) == 2)
+
+
+def test_the_copy_stays_whole_across_an_outage_and_a_pause(copy, monkeypatch):
+    monkeypatch.setattr(window, "CHANGES_MIN", 1)
+    quick = 'backoff = "10ms"\nbreaker_pause = "50ms"'
+    copy.start(keys=dict.fromkeys(TABLES, quick))
+    copy.run(order_with_lines(1, 3))
+    copy.check()
+    workers = [f"out/copy.{table}" for table in TABLES]
+    writing = sqlite_database.Database.writing
+
+    def refuse_the_target(database, **options):
+        if database.path == copy.target.path:
+            raise Unavailable("It is down.")
+        return writing(database, **options)
+
+    monkeypatch.setattr(sqlite_database.Database, "writing", refuse_the_target)
+    copy.run(f"{order_with_lines(2, 3)}; UPDATE lines SET amount = 7")
+    until(lambda: all(copy.running.workers()[name]["state"] == "open" for name in workers))
+    actions.pause(copy.store, "copy")
+    copy.run(f"{order_with_lines(3, 3)}; UPDATE lines SET amount = 8")
+    until(lambda: all(copy.running.workers()[name]["state"] == "paused" for name in workers))
+    monkeypatch.setattr(sqlite_database.Database, "writing", writing)
+    actions.resume(copy.store, "copy")
+    copy.check()
+    until(lambda: all(copy.running.workers()[name]["state"] == "running" for name in workers))
+
+
+def test_a_flow_that_is_far_behind_does_not_hold_up_the_others(copy, monkeypatch):
+    monkeypatch.setattr(window, "CHANGES_MIN", 1)
+    copy.start()
+    copy.run(order_with_lines(1, 2))
+    copy.check()
+    actions.pause(copy.store, "copy.lines")
+    for amount in range(10, 20):
+        copy.run(f"UPDATE lines SET amount = {amount}; UPDATE orders SET status = '{amount}'")
+        await_equal(copy.source, copy.target, ["orders"])
+    release = copy.hold(monkeypatch)
+    actions.resume(copy.store, "copy.lines")
+    copy.run("UPDATE orders SET status = 'latest'")
+    until(lambda: copy.running.node.get("orders:1") == {"status": "latest"})
+    copy.commits.clear()
+    release()
+    until(lambda: copy.commits and copy.commits[-1] == copy.states[-1])
+    lines, orders = copy.commits[0]
+    assert orders == [(1, "latest")] and lines != copy.states[-1][0]

@@ -3,8 +3,10 @@
 | module        | job                                                                          |
 |---------------|------------------------------------------------------------------------------|
 | `writers`     | the threads of a system, and what they do when a table or the database fails |
-| `group`       | the flows that are written together: finds what is due, and sets the pace    |
+| `group`       | the flows that are written together, turn by turn                            |
 | `member`      | one flow's position, requests and stages                                     |
+| `finder`      | what is due in a turn                                                        |
+| `pieces`      | divides that if it is too large for one transaction                          |
 | `window`      | the next whole transactions in the change log                                |
 | `rewinding`   | the records as they were at the end of a window                              |
 | `tables`      | foreign keys and unique keys, and the order that follows from them           |

@@ -25,6 +25,7 @@ from crdtsync.hub.outbound.ordered.window import Share
 from crdtsync.hub.pages import Item
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.worker import WAKE, Worker
 
@@ -72,10 +73,6 @@ class Member(Delivery):
     def _run(self, worker: Worker) -> None:
         self._job(self)
 
-    def note_waiting(self, is_waiting: bool, awaited: str) -> None:
-        """`awaited` is the flow whose first copy comes before this one's, if that is the reason."""
-        self.is_waiting, self.worker.details["awaits"] = is_waiting, awaited
-
     def show_waiting(self) -> None:
         """Call it in the flow's own thread."""
         if self.is_waiting:
@@ -103,9 +100,10 @@ class Member(Delivery):
             return None
         return cursors.load(self._pipeline.state, self.flow.name, self.route.fingerprint)
 
-    def leave_log(self) -> None:
+    def leave_log(self, due: Due) -> None:
         """A `Backlog` knows what to do when retention has overtaken the flow."""
         self.cursor, self._backlog = None, Backlog(self._pipeline, self.route)
+        due.keys, due.share, due.rewinder = [], None, None
 
     def close(self) -> None:
         """Forget all that was taken and is not committed."""
@@ -250,7 +248,13 @@ class Member(Delivery):
         return outcome
 
     def forget_letters(self, keys: list[str]) -> None:
-        """Remove the dead letters of records that need no write any more.  One that awaits a rename keeps it."""
+        """Remove the dead letters of records that need no write any more.
+
+        One that awaits a rename keeps its letter.  So does a two-way record that another node may have yet to merge.
+        """
+        if self.route.two_way and not self._pipeline.merging:
+            rows = self._pipeline.state.rows.packed(state.merged_prefix(self.flow.entity), keys)
+            keys = [key for key, row in zip(keys, rows, strict=True) if not read_published(row).exists]
         work = Work(self._pipeline.state)
         for key in Places(work, self.route).writable(keys)[0]:
             self.failures.remove(work, key)

@@ -71,6 +71,11 @@ class Tables:
     def cyclic_references(self, flow: str) -> list[Reference]:
         return [each for each in self[flow].references if flow in self[each.parent].ancestors]
 
+    def columns_ahead(self, flow: str) -> list[str]:
+        """Those that refer to a table that is written later, and can be NULL."""
+        later = self.order[self.order.index(flow) + 1 :]
+        return [name for each in self[flow].references if each.parent in later for name in each.nullable]
+
     def parents_first(self, flow: str, items: list[Item]) -> list[Item]:
         """The items of a table that refers to itself, each after those that it refers to."""
         references = [each for each in self[flow].references if each.parent == flow]

@@ -27,6 +27,7 @@ from crdtsync.hub.pages import Invalid, Item
 REPEATS_MAX = 8
 RESTARTS_MAX = 4  # then it takes no detours
 REFUSALS_MAX = 2  # of the whole transaction; then each batch is committed by itself
+EARLY_DETOURS_MIN = 20  # rows; fewer are tried as they are first
 PARENTS_SECONDS = 10.0  # for following references through the store
 
 Items = Mapping[str, list[Item]]  # by flow
@@ -54,6 +55,12 @@ class Part:
         """The items that another write may cure."""
         keys = {key for key, result in self.results.items() if result.curable}
         return [item for item in self.items if item.write.key in keys] if keys else []
+
+    def send_detours(self, items: list[Item]) -> None:
+        for start in range(0, len(items), self.member.size):
+            batch = items[start : start + self.member.size]
+            results = zip(batch, self.member.send(batch), strict=True)
+            self.detoured.update(item.write.key for item, result in results if result.status == "ok")
 
 
 class Transaction:
@@ -157,9 +164,7 @@ class Transaction:
             is_atomic = refusals < REFUSALS_MAX
             try:
                 with connector.transaction() if is_atomic else nullcontext():
-                    self._write_in_order()
-                    if is_atomic and restarts < RESTARTS_MAX:
-                        self._take_detours()
+                    self._write_in_order(takes_detours=is_atomic and restarts < RESTARTS_MAX)
                 return
             except _DeadEnd:
                 restarts += 1
@@ -170,25 +175,33 @@ class Transaction:
                 if error.curable and refusals == 1:
                     self._add_parents(self._items())
 
-    def _write_in_order(self) -> None:
+    def _write_in_order(self, *, takes_detours: bool) -> None:
+        """Raises _DeadEnd."""
         self._written = 0
         for part in self.parts.values():
             part.results, part.detoured = {}, set()
-        self._write_rows(self._items())
+        if takes_detours:
+            self._write_first_rows()
+        else:
+            self._write_rows(self._items())
         refused = self._refused()
         if parents := self._add_parents(refused):
             self._write_rows({flow: [*parents.get(flow, ()), *refused.get(flow, ())] for flow in self.parts})
         self._delete_rows(self._items())
         self._repeat()
+        if takes_detours:
+            self._take_detours()
+            self._check_detours()
 
     def _write_rows(self, items: Items) -> None:
         """The deletions of a table to which nothing refers go with its other writes."""
         for flow, part in self.parts.items():
-            some = items.get(flow, [])
+            if not (some := items.get(flow)):
+                continue
             if self._tables[flow].referenced:
                 some = self._tables.parents_first(flow, [item for item in some if not item.write.deleted])
-            elif len(some) > part.member.size:
-                some = sorted(some, key=lambda item: not item.write.deleted)  # they may free keys and values
+            elif len(some) > part.member.size and (deletions := [item for item in some if item.write.deleted]):
+                some = deletions + [item for item in some if not item.write.deleted]  # they may free keys and values
             self._send(part, some)
 
     def _delete_rows(self, items: Items) -> None:
@@ -221,17 +234,20 @@ class Transaction:
             self._delete_rows(items)
 
     def _take_detours(self) -> None:
-        """Raises _DeadEnd."""
-        refused = self._refused()
+        refused, taken = self._refused(), self._count_detours()
         if sum(map(len, refused.values())) < 2:
             return
         for flow, items in refused.items():
             self._send_detours(self.parts[flow], items)
-        if not any(part.detoured for part in self.parts.values()):
-            return
-        self._write_rows(refused)
-        self._delete_rows(refused)
-        self._repeat()
+        if self._count_detours() > taken:
+            self._write_rows(refused)
+            self._delete_rows(refused)
+            self._repeat()
+
+    def _count_detours(self) -> int:
+        return sum(len(part.detoured) for part in self.parts.values())
+
+    def _check_detours(self) -> None:
         is_dead_end = False
         for part in self.parts.values():
             if failed := {key for key in part.detoured if part.results[key].status != "ok"}:
@@ -253,7 +269,29 @@ class Transaction:
                 columns |= detours.without_unique_values(item, table, unique_keys, attempt)
                 if columns and item.write.key not in part.detoured:
                     batch.append(detours.detour(item, columns))
-            for start in range(0, len(batch), part.member.size):
-                some = batch[start : start + part.member.size]
-                results = zip(some, part.member.send(some), strict=True)
-                part.detoured.update(item.write.key for item, result in results if result.status == "ok")
+            part.send_detours(batch)
+
+    def _write_first_rows(self) -> None:
+        """`_write_rows` for all items, in which many rows that refer to a later table take their detour at once.
+
+        In the first copy of tables that refer to each other, nearly every row would else be refused, which is slow.
+        """
+        postponed = {}
+        for flow, part in [(flow, part) for flow, part in self.parts.items() if part.items]:
+            early = self._early_detours(part)
+            self._write_rows(
+                {flow: [each for each in part.items if each.write.key not in early] if early else part.items}
+            )
+            if early:
+                part.send_detours(self._tables.parents_first(flow, list(early.values())))
+                postponed[flow] = [item for item in part.items if item.write.key in early]
+        self._write_rows(postponed)
+
+    def _early_detours(self, part: Part) -> dict[str, Item]:
+        columns = [] if part.member.first_copy.is_done else self._tables.columns_ahead(part.member.flow.name)
+        early = {}
+        for item in part.items if columns else ():
+            blanks = dict.fromkeys(name for name in columns if item.write.changed.get(name) is not None)
+            if blanks and item.write.key not in part.no_detour:
+                early[item.write.key] = detours.detour(item, blanks)
+        return early if len(early) >= EARLY_DETOURS_MIN else {}

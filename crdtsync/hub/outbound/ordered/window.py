@@ -55,7 +55,6 @@ class Share:
     ends: Ends
     versions: dict[str, int] = field(default_factory=dict)  # by key, of each record's last change
     pages: list[LogPage] = field(default_factory=list)
-    awaits_span: bool = False  # the next page belongs to an open span
 
     @property
     def unread(self) -> int:
@@ -111,7 +110,6 @@ class Window:
     def _closed_pages(self, share: Share) -> Iterator[tuple[Share, UnreadPage]]:
         for unread in unread_pages(self._log, share.cursor, share.ends):
             if unread.page.stamp.began == self._open_spans.get(share.cursor.entity):
-                share.awaits_span = True
                 return
             yield share, unread
 
