@@ -43,7 +43,7 @@ def has_position(store: State, route: Route) -> bool:
     """Whether the flow, as it is now, has run before."""
     if cursors.load(store, route.flow.name, route.fingerprint) is not None:
         return True
-    return any(info.name == consumer_name(route) for info in store.node.consumers(bucket=store.name))
+    return consumer_name(route) in (info.name for info in store.node.consumers(bucket=store.name, count=False))
 
 
 class Backlog:
