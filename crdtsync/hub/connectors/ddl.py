@@ -12,7 +12,7 @@ from typing import ClassVar
 from crdtsync.hub.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connectors import sql
 
-INDEX_STEM_BYTES = 48  # with a digest, it fits the 63 bytes of a name in PostgreSQL
+NAME_STEM_BYTES = 48  # with a digest, it fits the 63 bytes of a name in PostgreSQL
 NUMBER = re.compile(r"'?(-?\d{1,15}(?:\.\d{1,15})?)'?")
 TEXT = re.compile(r"'(?:[^'\\%]|'')*'")  # MySQL reads a backslash as an escape, and drivers a % as a parameter
 NOW = re.compile(r"(?:current_timestamp|localtimestamp|now)(?:\(\d?\))?|datetime\('now'\)", re.IGNORECASE)
@@ -56,7 +56,7 @@ class Dialect(ABC):
         for table in tables:
             if not self.refers_ahead:
                 name = self.table_name(table.name)
-                statements += [f"ALTER TABLE {name} ADD {self._foreign_key(key)}" for key in table.foreign_keys]
+                statements += [f"ALTER TABLE {name} ADD {key}" for key in self._foreign_keys(table)]
             if not self.indexes_foreign_keys:
                 statements += self._foreign_key_indexes(table)
         return statements
@@ -78,7 +78,7 @@ class Dialect(ABC):
             parts.append(f"PRIMARY KEY ({self._names(table.primary_key)})")
         parts += [f"UNIQUE ({self._names(key)})" for key in table.unique_keys]
         if self.refers_ahead:
-            parts += [self._foreign_key(key) for key in table.foreign_keys]
+            parts += self._foreign_keys(table)
         body = ",\n    ".join(parts)
         return f"CREATE TABLE {self.table_name(table.name)} (\n    {body}\n) {self.table_options}".rstrip()
 
@@ -96,6 +96,12 @@ class Dialect(ABC):
             words.append(f"DEFAULT ({column.default})")
         return " ".join(filter(None, words))
 
+    def _foreign_keys(self, table: TableDefinition) -> list[str]:
+        """The names that MySQL would give them can be too long for it."""
+        names = (_name_for(table.name, (*key.columns, f"fk{number}")) for number, key in enumerate(table.foreign_keys))
+        pairs = zip(names, table.foreign_keys, strict=True)
+        return [f"CONSTRAINT {self.quote(name)} {self._foreign_key(key)}" for name, key in pairs]
+
     def _foreign_key(self, key: ForeignKey) -> str:
         text = f"FOREIGN KEY ({self._names(key.columns)}) "
         text += f"REFERENCES {self.table_name(key.table)} ({self._names(key.referenced)})"
@@ -108,13 +114,13 @@ class Dialect(ABC):
         """Without them, each deletion of a parent would read the whole table."""
         for columns in dict.fromkeys(key.columns for key in table.foreign_keys):
             if not any(key[: len(columns)] == columns for key in table.keys):
-                name = self.quote(_index_name(table.name, columns))
+                name = self.quote(_name_for(table.name, columns))
                 yield f"CREATE INDEX {name} ON {self.table_name(table.name)} ({self._names(columns)})"
 
     def _names(self, names: Iterable[str]) -> str:
         return ", ".join(map(self.quote, names))
 
 
-def _index_name(table: str, columns: Sequence[str]) -> str:
-    stem = "_".join([table.rpartition(".")[2], *columns]).encode()[:INDEX_STEM_BYTES].decode(errors="ignore")
+def _name_for(table: str, columns: Sequence[str]) -> str:
+    stem = "_".join([table.rpartition(".")[2], *columns]).encode()[:NAME_STEM_BYTES].decode(errors="ignore")
     return f"{stem}_{sha256(repr((table, tuple(columns))).encode()).hexdigest()[:8]}"
