@@ -3,6 +3,8 @@ from contextlib import closing
 
 import pytest
 
+from tests.hub.servers import mysql
+from tests.hub.servers.mysql import mariadb_server  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_server  # noqa: F401
 
 
@@ -20,6 +22,21 @@ class Postgres:
 
     def rows(self, query):
         return execute(self.dsn, query)
+
+
+class MariaDB:
+    kind = "mariadb"
+
+    def __init__(self, server):
+        self.server, self.name = server, server.create_database()
+        self.url = server.url(self.name)
+        self.settings = f'{{ type = "mariadb", url = "{self.url}" }}'
+
+    def run(self, script):
+        self.rows(f"BEGIN; {script}; COMMIT")
+
+    def rows(self, query):
+        return mysql.execute(self.url, query.replace(" lines ", " `lines` "))  # a reserved word
 
 
 class SQLite:
@@ -47,16 +64,18 @@ def database(request, tmp_path):
     def make(kind):
         if kind == "postgres":
             made.append(Postgres(request.getfixturevalue("postgres_server")))
+        elif kind == "mariadb":
+            made.append(MariaDB(request.getfixturevalue("mariadb_server")))
         else:
             made.append(SQLite(tmp_path / f"{len(made)}.db"))
         return made[-1]
 
     yield make
     for each in made:
-        if each.kind == "postgres":
+        if each.kind != "sqlite":
             each.server.drop_database(each.name)
 
 
-@pytest.fixture(params=["postgres", "sqlite"])
+@pytest.fixture(params=[pytest.param("postgres", marks=pytest.mark.long), "sqlite"])
 def target(request, database):
     return database(request.param)

@@ -5,7 +5,7 @@ from tests.hub.helpers import until
 
 ORDERS = """
     CREATE TABLE orders (id integer PRIMARY KEY, status text);
-    CREATE TABLE lines (id integer PRIMARY KEY, parent integer NOT NULL REFERENCES orders {}, amount integer)"""
+    CREATE TABLE lines (id integer PRIMARY KEY, parent integer NOT NULL REFERENCES orders (id) {}, amount integer)"""
 
 
 def hub_file(source, target, tables, *, two_way=False, keys=None):

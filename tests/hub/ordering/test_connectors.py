@@ -17,6 +17,11 @@ def delete(id):
     return Write(str(id), {"id": str(id)}, {}, {}, deleted=True)
 
 
+@pytest.fixture(params=["postgres", "sqlite"])
+def target(request, database):
+    return database(request.param)
+
+
 @pytest.fixture
 def connector(target, tmp_path):
     target.run("""

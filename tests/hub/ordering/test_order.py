@@ -6,15 +6,19 @@ from contextlib import closing
 import psycopg2
 import pytest
 
+from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.outbound.ordered import retries, writers
+from crdtsync.hub.outbound.ordered import first_copy, retries, writers
 from tests.hub.helpers import until
 from tests.hub.ordering.support import ORDERS, await_equal, hub_file, letters, series
 
 TABLES = ["lines", "orders"]
 DEFERRED = "DEFERRABLE INITIALLY DEFERRED"
 both_ways = pytest.mark.parametrize("two_way", [False, True], ids=["one-way", "two-way"])
+
+TARGETS = ["sqlite", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "mariadb"))]
+all_targets = pytest.mark.parametrize("target", TARGETS, indirect=True)
 
 
 @pytest.fixture
@@ -35,13 +39,14 @@ def flow_states(running):
     return {row["name"]: row["state"] for row in rows if row["direction"] == "out"}
 
 
+@all_targets
 @both_ways
 def test_parents_are_written_first_and_deleted_last(source, target, hub, no_letters, two_way):
     for each in source, target:
         each.run(ORDERS.format(""))
     source.run(f"{series(30)} INSERT INTO orders SELECT i, 'new' FROM n")
-    source.run(f"{series(600)} INSERT INTO lines SELECT i, 1 + i % 30, 1 FROM n")
-    hub(hub_file(source, target, TABLES, two_way=two_way))
+    source.run(f"{series(100)} INSERT INTO lines SELECT i, 1 + i % 30, 1 FROM n")
+    hub(hub_file(source, target, TABLES, two_way=two_way, keys={"lines": "batch_size = 20"}))
     await_equal(source, target, TABLES)
     source.run("""
         INSERT INTO orders VALUES (31, 'new'); UPDATE lines SET parent = 31 WHERE parent = 1;
@@ -62,20 +67,26 @@ def test_a_table_that_refers_to_itself(source, target, hub, no_letters, checked)
     await_equal(source, target, ["staff"])
 
 
+@all_targets
 @both_ways
 def test_tables_that_refer_to_each_other(source, target, hub, no_letters, two_way):
     tables, shops = ["staff", "shops"], "CREATE TABLE shops (id integer PRIMARY KEY {})"
     source.run(shops.format(", manager integer") + "; CREATE TABLE staff (id integer PRIMARY KEY, shop integer)")
     target.run(f"""{shops.format("")};
-        CREATE TABLE staff (id integer PRIMARY KEY, shop integer NOT NULL REFERENCES shops);
-        ALTER TABLE shops ADD manager integer REFERENCES staff""")
+        CREATE TABLE staff (id integer PRIMARY KEY, shop integer NOT NULL REFERENCES shops (id));
+        ALTER TABLE shops ADD manager integer REFERENCES staff (id)""")
     source.run(";".join(f"{series(40)} INSERT INTO {table} SELECT i + 10, i + 10 FROM n" for table in tables))
     hub(hub_file(source, target, tables, two_way=two_way))
     await_equal(source, target, tables)
     source.run("DELETE FROM shops; DELETE FROM staff; INSERT INTO shops VALUES (2, 3); INSERT INTO staff VALUES (3, 2)")
     await_equal(source, target, tables)
+    if two_way:  # the echo of the preliminary NULL comes before this edit, and is none itself
+        target.run("INSERT INTO staff VALUES (4, 2)")
+        await_equal(target, source, ["staff"])
+        assert source.rows("SELECT * FROM shops") == [(2, 3)]
 
 
+@all_targets
 @both_ways
 def test_rows_exchange_unique_values(source, target, hub, no_letters, two_way):
     tables = {
@@ -88,7 +99,8 @@ def test_rows_exchange_unique_values(source, target, hub, no_letters, two_way):
         source.run(f"CREATE TABLE {table} (id integer PRIMARY KEY, code, list)")
         source.run(f"{series(5)} INSERT INTO {table} SELECT i, {value.format('i')}, 1 FROM n")
         target.run(f"CREATE TABLE {table} (id integer PRIMARY KEY, list integer, {columns})")
-    target.run("CREATE UNIQUE INDEX lowered_code ON lowered (lower(code))")
+    if target.kind != "mariadb":  # which has no index on an expression
+        target.run("CREATE UNIQUE INDEX lowered_code ON lowered (lower(code))")
     hub(hub_file(source, target, tables, two_way=two_way))
 
     def is_copied():
@@ -102,6 +114,7 @@ def test_rows_exchange_unique_values(source, target, hub, no_letters, two_way):
     until(is_copied)
 
 
+@all_targets
 def test_a_value_that_a_foreign_row_holds_leaves_no_spare_value_behind(source, target, hub):
     source.run("CREATE TABLE items (id integer PRIMARY KEY, code text)")
     source.run("INSERT INTO items VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd')")
@@ -119,7 +132,7 @@ def test_a_value_that_a_foreign_row_holds_leaves_no_spare_value_behind(source, t
 @pytest.mark.parametrize(("checked", "two_way"), [("", True), (DEFERRED, False)], ids=["at once", "at the commit"])
 def test_a_row_waits_for_its_parent_across_a_restart(source, target, hub, monkeypatch, checked, two_way):
     monkeypatch.setattr(retries, "PAUSE_MIN", 0.05)
-    source.run(ORDERS.replace("REFERENCES orders {}", "") + "; INSERT INTO orders VALUES (1, 'new')")
+    source.run(ORDERS.replace("REFERENCES orders (id) {}", "") + "; INSERT INTO orders VALUES (1, 'new')")
     target.run(ORDERS.format(checked))
     text = hub_file(source, target, TABLES, two_way=two_way)
     running = hub(text)
@@ -147,7 +160,7 @@ def test_a_new_key_reaches_the_parent_before_the_rows_that_refer_to_it(source, t
 def test_the_foreign_keys_of_an_entity_order_a_table_that_declares_none(source, database, hub, no_letters):
     target = database("sqlite")
     source.run(ORDERS.format("") + "; INSERT INTO orders VALUES (1, 'new'); INSERT INTO lines VALUES (1, 1, 1)")
-    target.run(f"""{ORDERS.replace("REFERENCES orders {}", "")};
+    target.run(f"""{ORDERS.replace("REFERENCES orders (id) {}", "")};
         CREATE TRIGGER guard BEFORE INSERT ON lines WHEN NEW.parent NOT IN (SELECT id FROM orders)
         BEGIN SELECT raise(ABORT, 'no order'); END""")
     text = hub_file(source, target, TABLES)
@@ -181,6 +194,7 @@ def test_a_flow_that_fails_is_paused_or_has_its_own_pace_stops_no_other(source, 
     until(lambda: status.status(running.pipeline.state)["healthy"])
 
 
+@pytest.mark.long
 def test_a_locked_table_is_set_apart(source, database, hub, monkeypatch):
     monkeypatch.setattr(writers, "SLOW_SECONDS", 0.1)
     target, tables = database("postgres"), ["locked", "plain"]
@@ -194,3 +208,31 @@ def test_a_locked_table_is_set_apart(source, database, hub, monkeypatch):
         await_equal(source, target, ["plain"])
         assert running.workers()["out/copy.locked"]["failures"]
     await_equal(source, target, tables)
+
+
+def test_a_flow_waits_while_a_related_one_has_to_read_first(source, database, hub, no_letters, monkeypatch):
+    target, tables = database("sqlite"), [*TABLES, "notes"]
+    for each in source, target:
+        each.run(ORDERS.format("") + "; CREATE TABLE notes (id integer PRIMARY KEY, note text)")
+    running = hub(hub_file(source, target, tables, two_way=True))
+    until(lambda: len(list(running.pipeline.state.rows.items(first_copy.COPIED))) == 6)
+    may_write = Source.may_write
+    monkeypatch.setattr(Source, "may_write", lambda self, flow: flow.name != "copy.orders" and may_write(self, flow))
+    until(lambda: running.workers()["out/copy.lines"]["state"] == "waiting")
+    source.run("INSERT INTO orders VALUES (1, 'new'); INSERT INTO lines VALUES (1, 1, 1)")
+    source.run("INSERT INTO notes VALUES (1, 'unrelated')")
+    await_equal(source, target, ["notes"])
+    monkeypatch.setattr(Source, "may_write", may_write)
+    await_equal(source, target, tables)
+
+
+@pytest.mark.long
+def test_many_waiting_rows_are_written_once_their_parents_are_there(source, target, hub):
+    source.run(ORDERS.replace("REFERENCES orders (id) {}", ""))
+    target.run(ORDERS.format(""))
+    running = hub(hub_file(source, target, TABLES))
+    source.run(f"{series(600)} INSERT INTO lines SELECT i, i, 1 FROM n")
+    until(lambda: len(letters(running)) == 600)
+    source.run(f"{series(600)} INSERT INTO orders SELECT i, 'late' FROM n")
+    await_equal(source, target, TABLES)
+    until(lambda: not letters(running))

@@ -67,7 +67,9 @@ def copy(request, database, hub, monkeypatch):
     return Copy(database(getattr(request, "param", "sqlite")), database("sqlite"), hub, monkeypatch)
 
 
-both_sources = pytest.mark.parametrize("copy", ["postgres", "sqlite"], indirect=True)
+both_sources = pytest.mark.parametrize(
+    "copy", [pytest.param("postgres", marks=pytest.mark.long), "sqlite"], indirect=True
+)
 
 
 def order_with_lines(number, count):

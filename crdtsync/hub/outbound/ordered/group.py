@@ -88,7 +88,7 @@ class Group:
     def _choose(self, candidates: Sequence[Member]) -> None:
         # One read, so that flows which are paused together do not part.
         pauses = self._pipeline.state.rows.packed(state.PAUSED, [member.flow.name for member in candidates])
-        held = {member for member in candidates if not member.may_write()}
+        held = self._held(candidates)
         resting = held | {member for member, pause in zip(candidates, pauses, strict=True) if pause is not None}
         self.active = [member for member in candidates if member not in resting]
         held |= self._waiting_for_parents(resting)
@@ -100,6 +100,16 @@ class Group:
             member.is_waiting = member in held
         for member in self.active:
             member.open(self.committed)
+
+    def _held(self, candidates: Sequence[Member]) -> set[Member]:
+        """The flows that have to read first, and those whose rows would be refused without theirs."""
+        held = {member for member in candidates if not member.may_write()}
+        if not held or len(held) == len(candidates):
+            return held
+        held = {member for member in held if not member.may_write()}  # the reason may have ended between two of them
+        briefly = [member.flow.name for member in held if member.first_copy.is_done and not member.worker.paused]
+        relatives = self._read_tables().relatives(briefly) if briefly else set()
+        return held | {member for member in candidates if member.flow.name in relatives}
 
     def _waiting_for_parents(self, resting: set[Member]) -> set[Member]:
         uncopied = {member.flow.name: member for member in self._system if not member.first_copy.is_done}

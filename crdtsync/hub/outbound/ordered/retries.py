@@ -1,7 +1,7 @@
 """When to try the dead letters again that a write of another record can cure.
 
-They are tried in sweeps, a batch at a time, so that memory is bounded.  Batches that cure nothing take at most a tenth
-of the writer's time.
+They are tried in sweeps, a batch at a time, so that memory is bounded.  After a batch that cures nothing they rest,
+so that they take about a tenth of the writer's time.  Refusals are slow, so batches start small.
 """
 
 from __future__ import annotations
@@ -12,8 +12,10 @@ from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.outbound.ordered.member import Member
 
-KEYS_AT_ONCE = 250  # of each flow
+KEYS_MIN = 50  # of each flow in a batch
+KEYS_MAX = 800
 REST_FACTOR = 9
+REST_MAX = 20.0  # s
 PAUSE_MIN = 0.5  # s between sweeps if anything was written meanwhile
 PAUSE_MAX = 10.0  # otherwise it doubles up to this, since an application may add the missing row too
 
@@ -22,7 +24,8 @@ class Retries:
     def __init__(self) -> None:
         self._sweeps: dict[Member, Iterator[str]] = {}
         self._rested_at = self._swept_at = 0.0
-        self._pause = PAUSE_MIN
+        self._pause, self._size = PAUSE_MIN, KEYS_MIN
+        self._size_min = KEYS_MIN  # it grows with each sweep, so that rows which are in each other's way come together
 
     def notice_write(self) -> None:
         self._pause = PAUSE_MIN
@@ -36,9 +39,10 @@ class Retries:
         if not self._sweeps and now >= self._swept_at + self._pause:
             self._sweeps = {member: member.failures.curable() for member in members if member.failures.may_be_cured}
             self._pause = min(2 * self._pause, PAUSE_MAX)
+            self._size_min = min(self._size_min + KEYS_MIN // 2, KEYS_MAX) if self._sweeps else KEYS_MIN
         batch = {}
         for member, sweep in list(self._sweeps.items()):
-            size = min(KEYS_AT_ONCE, member.size) if member.flow.rate else KEYS_AT_ONCE
+            size = min(self._size, member.size) if member.flow.rate else self._size
             batch[member] = list(itertools.islice(sweep, size))
             if len(batch[member]) < size:
                 del self._sweeps[member]
@@ -48,7 +52,8 @@ class Retries:
     def tried(self, seconds: float, *, has_cured: bool) -> None:
         if has_cured:
             self.notice_write()
-        self._rested_at = time.monotonic() + (0 if has_cured else REST_FACTOR * seconds)
+        self._size = min(2 * self._size, KEYS_MAX) if has_cured else self._size_min
+        self._rested_at = time.monotonic() + (0 if has_cured else min(REST_FACTOR * seconds, REST_MAX))
 
     @property
     def is_busy(self) -> bool:

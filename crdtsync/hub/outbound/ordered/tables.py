@@ -68,6 +68,16 @@ class Tables:
             pending += parents
         return found
 
+    def relatives(self, flows: Iterable[str]) -> set[str]:
+        """The flows that foreign keys connect with these, in either direction and over any number of steps."""
+        found, size = set(flows), 0
+        while len(found) > size:
+            size = len(found)
+            for name, table in self._tables.items():
+                if name in found or not found.isdisjoint(table.ancestors):
+                    found |= table.ancestors | {name}
+        return found
+
     def cyclic_references(self, flow: str) -> list[Reference]:
         return [each for each in self[flow].references if flow in self[each.parent].ancestors]
 
