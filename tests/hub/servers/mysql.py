@@ -151,10 +151,12 @@ class _Server(Server):
         return name
 
     def drop_database(self, name):
-        """The sessions that still use it end first, since their locks would hold that up."""
+        """The sessions and transactions that still use it end first, since their locks would hold that up."""
         for (session,) in execute(self.url(), "SELECT id FROM information_schema.processlist WHERE db = %s", (name,)):
             end_session(self.url(), session)
-        execute(self.url(), f"SET foreign_key_checks = 0; DROP DATABASE IF EXISTS {name}")
+        for *_, prepared in execute(self.url(), "XA RECOVER"):
+            execute(self.url(), "XA ROLLBACK %s", (prepared,))
+        execute(self.url(), f"SET foreign_key_checks = 0, lock_wait_timeout = 30; DROP DATABASE IF EXISTS {name}")
 
 
 class MariaDBServer(_Server):

@@ -99,7 +99,6 @@ class BinaryLog:
         self._chunks: list[bytes] = []  # received, and not yet cut into events
         self._missing = 0  # bytes, before the next packet is complete
         self._heard = time.monotonic()
-        self._trailer = 0  # bytes of the checksum after each event
         try:
             self._socket = self._request(after, 0 if follows else STOP_AT_END)
         except BaseException:
@@ -145,7 +144,8 @@ class BinaryLog:
     def events(self) -> Iterator[bytes | None]:
         """Events without their checksums, and None whenever `receive` has to bring more.  It never ends."""
         parts: list[bytes] = []  # of an event that takes several packets
-        payload = Kind.TRANSACTION_PAYLOAD
+        payload, description = int(Kind.TRANSACTION_PAYLOAD), int(Kind.FORMAT_DESCRIPTION)
+        without_checksum = slice(1, None)  # the description at the start of each file says whether events have one
         while True:
             yield None
             if self._missing > 0:
@@ -162,19 +162,15 @@ class BinaryLog:
                     if size == PACKET_MAX:
                         continue
                     packet, parts = b"".join(parts), []
-                event = self._event_in(packet)
-                if event[KIND_AT] == payload:
-                    yield from _unpacked(event)
+                if packet[0]:
+                    raise _failure(packet)
+                if (kind := packet[1 + KIND_AT]) == description:
+                    without_checksum = slice(1, -4 if packet[-5] else None)
+                if kind == payload:
+                    yield from _unpacked(packet[without_checksum])
                 else:
-                    yield event
+                    yield packet[without_checksum]
             self._chunks, self._missing = [data[at:]], end - len(data)
-
-    def _event_in(self, packet: bytes) -> bytes:
-        if packet[0]:
-            raise _failure(packet)
-        if packet[1 + KIND_AT] == Kind.FORMAT_DESCRIPTION:
-            self._trailer = 4 if packet[-5] else 0
-        return packet[1 : len(packet) - self._trailer]
 
     def to_the_end(self) -> Iterator[bytes]:
         """The events of a log that it does not follow."""

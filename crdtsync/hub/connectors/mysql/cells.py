@@ -27,9 +27,8 @@ FROM_BINARY: dict[str, Parser] = {
     **dict.fromkeys(("inet4", "inet6"), lambda raw: str(ipaddress.ip_address(raw))),
 }
 
-_unsigned = partial(int.from_bytes, byteorder="little")
-_signed = partial(int.from_bytes, byteorder="little", signed=True)
 _double = struct.Struct("<d").unpack
+_from_bytes = int.from_bytes  # looking it up for each value would double its cost
 
 
 class Cell(NamedTuple):
@@ -54,6 +53,14 @@ def cell_of(logged: LoggedColumn, column: Column | None, charsets: Charsets, *, 
     if column is not None and column.is_boolean and logged.type in (Type.TINY, Type.BIT):
         return Cell(size, 0, lambda raw: values.boolean(parse(raw)))
     return Cell(size, 0, parse)
+
+
+def _unsigned(raw: bytes) -> int:
+    return _from_bytes(raw, "little")
+
+
+def _signed(raw: bytes) -> int:
+    return _from_bytes(raw, "little", signed=True)
 
 
 def _fixed(logged: LoggedColumn) -> tuple[int, Parser]:
@@ -139,13 +146,13 @@ def _temporal(logged: LoggedColumn) -> Cell:
         return f"{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}{fraction}"
 
     def parse_timestamp(raw: bytes) -> datetime | str:
-        packed = int.from_bytes(raw)
+        packed = _from_bytes(raw)
         if not packed:
             return as_text(0, 0, 0, 0, 0, 0, 0)
         return UNIX_EPOCH + timedelta(0, packed >> bits, (packed & mask) * unit)
 
     def parse_datetime(raw: bytes) -> datetime | str:
-        packed = int.from_bytes(raw)
+        packed = _from_bytes(raw)
         whole = (packed >> bits) - (1 << 39)
         year, month = divmod(whole >> 22, 13)
         parts = year, month, whole >> 17 & 31, whole >> 12 & 31, whole >> 6 & 63, whole & 63, (packed & mask) * unit
@@ -155,7 +162,7 @@ def _temporal(logged: LoggedColumn) -> Cell:
             return as_text(*parts)
 
     def parse_time(raw: bytes) -> Any:
-        packed = int.from_bytes(raw) - (1 << 23 + bits)
+        packed = _from_bytes(raw) - (1 << 23 + bits)
         whole = abs(packed) >> bits
         span = timedelta(0, (whole >> 12) * 3600 + (whole >> 6 & 63) * 60 + (whole & 63), (abs(packed) & mask) * unit)
         return values.time_of(-span if packed < 0 else span)

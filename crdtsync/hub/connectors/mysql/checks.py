@@ -120,20 +120,19 @@ class Checker:
             if error_number(error) not in DENIED:
                 raise
             grant = self._grant(", ".join(_privileges(flow, qualified(name), "id")), qualified(name))
-            yield Problem(
-                f"The table {flow.resource} is missing, or hidden from the user. Run: {grant}", flow, "resource"
-            )
+            fix = f"Choose the types if it is missing, then run: {_create_table(flow, name)} {grant}"
+            yield Problem(f"The table {flow.resource} is missing, or hidden from the user. {fix}", flow, "resource")
             return
         needed = _privileges(flow, table.sql, next(iter(table.columns)))
         if lacking := ", ".join(privilege for privilege, statement in needed.items() if not self._may(statement)):
             yield Problem(
                 f"The user lacks privileges on {name[1]}. Run: {self._grant(lacking, table.sql)}", flow, "resource"
             )
+        if flow.outbound and (obstacle := requirements.engine_obstacle(table)):
+            yield Problem(obstacle, flow, "resource")
         yield from _columns(flow, table)
         if set(sql.key_columns(flow)) <= table.columns.keys():
             yield from _key(flow, table)
-        if flow.outbound and (obstacle := requirements.engine_obstacle(table)):
-            yield Problem(obstacle, flow, "resource")
         if flow.inbound:
             yield from self._readable(flow, table)
 
@@ -176,7 +175,8 @@ def _create_table(flow: Flow, name: Name) -> str:
     keys = dict.fromkeys(sql.key_columns(flow), KEY_TYPE)
     columns = dict.fromkeys(sql.named_columns(flow), "TEXT") | keys | _own_columns(flow)
     definitions = ", ".join(f"{quote(column)} {kind}" for column, kind in columns.items())
-    return f"CREATE TABLE {qualified(name)} ({definitions}, PRIMARY KEY ({quoted(table_modes.primary_key(flow))}));"
+    primary = quoted(table_modes.primary_key(flow))
+    return f"CREATE TABLE IF NOT EXISTS {qualified(name)} ({definitions}, PRIMARY KEY ({primary}));"
 
 
 def _columns(flow: Flow, table: Relation) -> Iterator[Problem]:

@@ -6,46 +6,34 @@ Whatever may have changed a followed table without readable rows becomes a gap.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
-from typing import Literal, NamedTuple
+from typing import Literal
+
+from msgspec import Struct
 
 from crdtsync.hub.connector import Event, Gap
-from crdtsync.hub.connectors.mysql import marks, row_events, statements, table_maps
+from crdtsync.hub.connectors.mysql import row_events, statements
 from crdtsync.hub.connectors.mysql.binlog import FLAGS_AT, HEADER, KIND_AT, Kind
 from crdtsync.hub.connectors.mysql.cascades import Cascades
-from crdtsync.hub.connectors.mysql.row_events import OPERATIONS, TABLE_NUMBER, Row, RowReader
+from crdtsync.hub.connectors.mysql.layouts import Layout, Layouts
+from crdtsync.hub.connectors.mysql.row_events import OPERATIONS, TABLE_NUMBER, Row
 from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.statements import Migration, Statement
-from crdtsync.hub.connectors.mysql.table_maps import NAME_AT, Unreadable
 from crdtsync.hub.connectors.mysql.tables import Name
 from crdtsync.hub.connectors.mysql.transactions import BEGINNINGS, Beginning, Tally, beginning_of
 from crdtsync.hub.connectors.mysql.watch import Watch
 
 HELD_EVENTS, HELD_BYTES = 10_000, 8 << 20  # of one transaction.  A larger one is passed on before its commit
 PREPARED_MAX = 100  # XA transactions that are kept until their commit, with HELD_EVENTS and HELD_BYTES in all
-LAYOUTS_MAX = 1000
 # Events that change no row: about files, variables of statements, the text behind rows, and the replication itself.
 WITHOUT_CHANGES = frozenset({3, 4, 5, 9, 11, 13, 14, 15, 17, 27, 28, 29, 35, 36, 37, 41, 160, 161, 163, 164})
 MAY_BE_IGNORED = 0x80  # a flag of an event
 PAST_TENSES = {"CREATE": "created", "DROP": "dropped", "RENAME": "renamed", "TRUNCATE": "truncated"}
 
 
-@dataclass(slots=True)
-class _Layout:
-    """A table at this point of the log."""
-
-    name: Name
-    sources: list[Source]
-    reader: RowReader | None  # None if its rows cannot be read
-    fault: str = ""  # then, why
-    is_marks: bool = False
-    cascades: bool = False  # it takes part in foreign keys that change followed rows
-
-
-class _Change(NamedTuple):
+class _Change(Struct, gc=False):
     """Of a row, as the log has it."""
 
-    layout: _Layout
+    layout: Layout
     operation: str
     old: Row | None
     new: Row
@@ -53,19 +41,19 @@ class _Change(NamedTuple):
     checks_keys: bool  # so the foreign keys have acted
 
 
-@dataclass(slots=True)
-class _Transaction:
+class _Transaction(Struct, gc=False):
     beginning: Beginning
     version: int  # of its latest event
     is_open: bool
     is_xa: bool
     own: str = ""
     xid: str = ""
-    changes: list[_Change] = field(default_factory=list)  # held back, since the log may yet take them back
+    first_rows: bytes = b""  # the first event that has any
+    changes: list[_Change] = []  # held back, since the log may yet take them back
     size: int = 0  # their bytes
     passed_on: int = 0  # the number of earlier ones
-    savepoints: dict[str, int] = field(default_factory=dict)  # with the number of changes before each
-    gaps: list[Gap] = field(default_factory=list)
+    savepoints: dict[str, int] = {}  # with the number of changes before each
+    gaps: list[Gap] = []
 
 
 class Decoder:
@@ -77,14 +65,13 @@ class Decoder:
         self.gaps: list[Gap] = []
         self._transaction: _Transaction | None = None
         self._prepared: dict[str, _Transaction] = {}
-        self._by_description: dict[bytes, _Layout | None] = {}
-        self._by_number: dict[bytes, _Layout | None] = {}
+        self._layouts = Layouts(watch, cascades)
         self._handlers: dict[int, Callable[[bytes], None]] = {
             **dict.fromkeys(WITHOUT_CHANGES, lambda _: None),
             **dict.fromkeys(BEGINNINGS, self._begin),
             **dict.fromkeys(OPERATIONS, self._rows),
             **dict.fromkeys((Kind.QUERY, Kind.QUERY_COMPRESSED, Kind.EXECUTE_LOAD_QUERY), self._query),
-            Kind.TABLE_MAP: self._table_map,
+            Kind.TABLE_MAP: self._layouts.take,
             Kind.XID: self._commit,
             Kind.XA_PREPARE: self._prepare,
         }
@@ -104,7 +91,7 @@ class Decoder:
         before = self._watch.sources
         self.gaps += self._watch.look()
         if self._cascades.look() or self._watch.sources != before:
-            self._by_description.clear()
+            self._layouts.forget()
 
     def feed(self, event: bytes) -> None:
         self._handlers.get(event[KIND_AT], self._unknown)(event)
@@ -132,8 +119,7 @@ class Decoder:
         beginning = beginning_of(event)
         version = self._tally.first_version(beginning)
         self._transaction = _Transaction(beginning, version, beginning.is_open, beginning.is_xa)
-        if len(self._by_number) > LAYOUTS_MAX:
-            self._by_number.clear()
+        self._layouts.by_number.clear()
 
     def _commit(self, _event: bytes = b"") -> None:
         if (transaction := self._transaction) is None:
@@ -143,7 +129,7 @@ class Decoder:
         self._transaction = None
         for gap in transaction.gaps:
             self._note(gap)
-        self._tally.finish(transaction.beginning, transaction.version)
+        self._tally.finish(transaction.beginning, transaction.first_rows, transaction.version)
 
     def _take_back(self, transaction: _Transaction, kept: int) -> None:
         """Changes in a table without transactions stay, but the server logs those apart."""
@@ -165,7 +151,7 @@ class Decoder:
         if fits and len(held) <= PREPARED_MAX and not transaction.passed_on:
             self._prepared[transaction.xid] = transaction
         self._transaction = None
-        self._tally.finish(transaction.beginning, transaction.version)
+        self._tally.finish(transaction.beginning, transaction.first_rows, transaction.version)
 
     def _take_over(self, transaction: _Transaction, prepared: _Transaction | None) -> None:
         transaction.is_xa, transaction.changes = False, prepared.changes if prepared else []
@@ -235,39 +221,11 @@ class Decoder:
 
     # -- rows
 
-    def _table_map(self, event: bytes) -> None:
-        description = event[NAME_AT:]
-        if description not in self._by_description:
-            if len(self._by_description) > LAYOUTS_MAX:
-                self._by_description.clear()
-            self._by_description[description] = self._layout(event)
-        self._by_number[event[TABLE_NUMBER]] = self._by_description[description]
-
-    def _layout(self, event: bytes) -> _Layout | None:
-        """None for a table that does not matter."""
-        schema = self._watch.schema
-        name = schema.tables.folded(table_maps.name_in(event))
-        layout = _Layout(name, self._watch.sources.get(name, []), None)
-        layout.is_marks, layout.cascades = name == schema.tables.name_of(marks.TABLE), name in self._cascades.tables
-        if not (layout.sources or layout.is_marks or layout.cascades):
-            return None
-        first = layout.sources[0] if layout.sources else None
-        compared = {key for source in layout.sources for key in source.keys} | self._cascades.columns_of(name)
-        compared.update(*(index.columns for index in first.table.row_keys[:1]) if first else ())
-        try:
-            columns = table_maps.columns_in(event, is_mariadb=schema.db.server.is_mariadb)
-            table, json_nulls = (first.table, first.json_nulls) if first else (self._cascades.tables.get(name), ())
-            reader = RowReader(columns, table, schema.charsets, json_nulls, compared)
-            if absent := {key for source in layout.sources for key in source.keys} - reader.names:
-                raise Unreadable(f"it had no column {min(absent)}")
-            layout.reader = reader
-        except Unreadable as error:
-            layout.fault = str(error)
-        return layout
-
     def _rows(self, event: bytes) -> None:
-        layout, transaction = self._by_number.get(event[TABLE_NUMBER]), self._transaction
-        if layout is None or transaction is None:
+        if (transaction := self._transaction) is None:
+            return
+        transaction.first_rows = transaction.first_rows or event
+        if (layout := self._layouts.by_number.get(event[TABLE_NUMBER])) is None:
             return
         if layout.reader is None:
             self._missed(layout, layout.fault)
@@ -283,34 +241,30 @@ class Decoder:
             if len(changes) >= HELD_EVENTS or transaction.size >= HELD_BYTES:
                 self._pass_on(transaction)
 
-    def _missed(self, layout: _Layout, why: str) -> None:
+    def _missed(self, layout: Layout, why: str) -> None:
         for resource in sorted({source.resource for source in layout.sources} | self._cascades.below(layout.name)):
             self._note(Gap(f"The hub cannot read a change of {layout.name[1]} in the log: {why}.", resource=resource))
         self._cascades.forget({layout.name})
 
     def _pass_on(self, transaction: _Transaction) -> None:
         """Make events of the changes that are held.  Those of an XA transaction that may yet roll back are dropped."""
-        for layout, operation, old, new, own, checks_keys in () if transaction.is_xa else transaction.changes:
+        for change in () if transaction.is_xa else transaction.changes:
+            layout, operation, old, new = change.layout, change.operation, change.old, change.new
             assert layout.reader is not None
             is_whole = len(new) == len(layout.reader.names)
             row = new if is_whole or old is None else old | new
             if layout.cascades:
-                self._follow_cascades(transaction, layout, operation, old, row, checks_keys)
+                self._cascades.apply(layout.name, operation, old, row, acts=change.checks_keys)
+                if operation == "delete":  # the rows that refer to it go first
+                    self._add_cascaded(transaction)
             for source in layout.sources:
-                self._add(transaction, source, operation, old, row, own=own == source.resource, is_whole=is_whole)
-            if layout.cascades and operation == "update":
+                own = change.own == source.resource
+                self._add(transaction, source, operation, old, row, own=own, is_whole=is_whole)
+            if layout.cascades:
                 self._add_cascaded(transaction)
         transaction.passed_on += len(transaction.changes)
         self.size += transaction.size
         transaction.changes, transaction.size = [], 0
-
-    def _follow_cascades(
-        self, transaction: _Transaction, layout: _Layout, operation: str, old: Row | None, row: Row, checks_keys: bool
-    ) -> None:
-        """Rows that refer to a deleted one go before it, and follow one whose key has changed."""
-        self._cascades.apply(layout.name, operation, old, row, acts=checks_keys)
-        if operation != "update":
-            self._add_cascaded(transaction)
 
     def _add_cascaded(self, transaction: _Transaction) -> None:
         changes, missed = self._cascades.take()

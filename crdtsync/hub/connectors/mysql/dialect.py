@@ -34,15 +34,23 @@ class MySQLDialect(ddl.Dialect):
 
     def set_default(self, table: TableDefinition, column: Column) -> list[str]:
         """ALTER COLUMN takes neither the present time nor a default for a long text."""
-        added = self._column(_with_exact_default(replace(column, nullable=True, generated=False)), table)
+        added = self._column(replace(column, nullable=True, generated=False), table)
         return [f"ALTER TABLE {table_name(table.name)} MODIFY {added}"] if column.default else []
 
     def _create_table(self, table: TableDefinition) -> str:
         """With this collation, 'a', 'A' and 'a ' are three keys, as they are in other databases."""
         collation = "utf8mb4_nopad_bin" if self._is_mariadb else "utf8mb4_0900_bin"
-        columns = tuple(map(_with_exact_default, table.columns))
-        statement = super()._create_table(replace(table, columns=columns))
-        return f"{statement} ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE={collation}"
+        return f"{super()._create_table(table)} ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE={collation}"
+
+    def _column(self, column: Column, table: TableDefinition) -> str:
+        """MySQL takes a default in parentheses for an expression, which is all that a long text may have."""
+        text = super()._column(replace(column, default=""), table)
+        if not column.default or self._is_numbered(column, table):
+            return text
+        if column.default == "CURRENT_TIMESTAMP":
+            return f"{text} DEFAULT CURRENT_TIMESTAMP({_fraction(column)})"
+        is_long = self.type_of(column, table) == "LONGTEXT"
+        return f"{text} DEFAULT ({column.default})" if is_long else f"{text} DEFAULT {column.default}"
 
     def type_of(self, column: Column, table: TableDefinition) -> str:
         if column.dialect == self.name and column.kind not in ("text", "json"):
@@ -66,11 +74,6 @@ class MySQLDialect(ddl.Dialect):
 
 def _fraction(column: Column) -> int:
     return 6 if column.scale is None else min(column.scale, 6)
-
-
-def _with_exact_default(column: Column) -> Column:
-    is_now = column.default == "CURRENT_TIMESTAMP"
-    return replace(column, default=f"CURRENT_TIMESTAMP({_fraction(column)})") if is_now else column
 
 
 def _keys_with(column: Column, table: TableDefinition) -> list[tuple[str, ...]]:

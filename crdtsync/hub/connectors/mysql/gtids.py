@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from abc import ABC, abstractmethod
+from functools import lru_cache
 from uuid import UUID
 
 # The source of a transaction and its number there.  A source is "uuid" or "uuid:tag", or in MariaDB "domain-server".
@@ -45,9 +46,10 @@ class DomainEnds(GtidSet):
         self.count = sum(number for _, number in self._ends.values())
 
     def add(self, gtid: Gtid) -> None:
-        self.count = self.count_with(gtid)
-        self._ends[_domain(gtid[0])] = gtid
-        self._by_source[gtid[0]] = gtid[1]
+        source, number = gtid
+        domain = _domain(source)
+        self.count += number - self._ends.get(domain, ("", 0))[1]
+        self._ends[domain], self._by_source[source] = gtid, number
 
     def count_with(self, gtid: Gtid) -> int:
         return self.count + gtid[1] - self._ends.get(_domain(gtid[0]), ("", 0))[1]
@@ -61,6 +63,7 @@ class DomainEnds(GtidSet):
         return ",".join(f"{source}-{number}" for source, number in self._ends.values())
 
 
+@lru_cache(maxsize=64)
 def _domain(source: str) -> str:
     return source.partition("-")[0]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import zlib
 from contextlib import closing
 
 from crdtsync.hub.connector import Gap
@@ -11,6 +10,7 @@ from crdtsync.hub.connectors.mysql.binlog import KIND_AT, BinaryLog, NotInLog
 from crdtsync.hub.connectors.mysql.database import Database
 from crdtsync.hub.connectors.mysql.gtids import GtidSet
 from crdtsync.hub.connectors.mysql.position import Position
+from crdtsync.hub.connectors.mysql.row_events import OPERATIONS
 from crdtsync.hub.connectors.mysql.transactions import BEGINNINGS, Beginning, beginning_of
 
 COMMIT_SECONDS = 1.0  # for which MySQL may have streamed a transaction that it does not list yet
@@ -48,19 +48,28 @@ def _has_last_transaction(db: Database, position: Position) -> bool | None:
     if (last := position.last) is None:
         return None
     try:
-        found = _first_after(db, gtids.parse(last.before, is_mariadb=position.is_mariadb))
+        found, first_rows = _first_after(db, gtids.parse(last.before, is_mariadb=position.is_mariadb))
     except NotInLog:
         return None
     if found is None or found.gtid != (last.source, last.number):
         return None
     if position.server == db.server.identity:
-        return zlib.crc32(found.event) == last.checksum
+        return found.checksum(first_rows) == last.checksum
     return found.seconds == last.time
 
 
-def _first_after(db: Database, done: GtidSet) -> Beginning | None:
+def _first_after(db: Database, done: GtidSet) -> tuple[Beginning | None, bytes]:
+    """The next transaction, and its first event with rows."""
+    found = None
     with closing(BinaryLog(db, done, follows=False)) as log:
-        return next((beginning_of(event) for event in log.to_the_end() if event[KIND_AT] in BEGINNINGS), None)
+        for event in log.to_the_end():
+            if event[KIND_AT] in OPERATIONS:
+                return found, event
+            if event[KIND_AT] in BEGINNINGS:
+                if found is not None:
+                    break
+                found = beginning_of(event)
+    return found, b""
 
 
 def _can_send(db: Database, done: GtidSet) -> bool:

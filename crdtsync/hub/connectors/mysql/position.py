@@ -15,7 +15,7 @@ class LastTransaction(Struct):
     source: str
     number: int
     time: int  # of its commit on the server that made it, in seconds since 1970
-    checksum: int  # of its first event, which differs on a replica
+    checksum: int  # of its first event and its first rows, which differ on a replica
 
 
 class Position(Struct):

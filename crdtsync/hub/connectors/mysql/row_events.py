@@ -28,6 +28,9 @@ NO_FOREIGN_KEY_CHECKS = 2  # a flag
 HIDDEN = ("!hidden!", "DB_ROW_HASH_")  # columns that the server adds for an index
 
 
+_from_bytes = int.from_bytes
+
+
 class RowReader:
     """Reads the events of a table with certain columns.  Raises Unreadable.
 
@@ -101,7 +104,7 @@ class RowReader:
 
 def _read(event: bytes, at: int, image: _Image) -> tuple[Row, int]:
     start = at + (len(image) + 7 >> 3)
-    nulls, at = int.from_bytes(event[at:start], "little"), start
+    nulls, at = _from_bytes(event[at:start], "little"), start
     row: Row = {}
     for name, size, prefix, parse in image:
         if nulls & 1:
@@ -109,7 +112,7 @@ def _read(event: bytes, at: int, image: _Image) -> tuple[Row, int]:
                 row[name] = None
         else:
             if prefix:
-                size = event[at] if prefix == 1 else int.from_bytes(event[at : at + prefix], "little")
+                size = event[at] if prefix == 1 else _from_bytes(event[at : at + prefix], "little")
                 at += prefix
             if parse is not None:
                 row[name] = parse(event[at : at + size])

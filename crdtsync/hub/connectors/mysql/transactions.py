@@ -6,8 +6,9 @@ import struct
 import time
 import zlib
 from functools import lru_cache
-from typing import NamedTuple
 from uuid import UUID
+
+from msgspec import Struct
 
 from crdtsync.hub.connectors.mysql import gtids
 from crdtsync.hub.connectors.mysql.binlog import HEADER, KIND_AT, Kind, Reader
@@ -24,7 +25,7 @@ _mariadb = struct.Struct("<IxI10xQIB").unpack_from
 _mysql = struct.Struct("<20x16sQ").unpack_from
 
 
-class Beginning(NamedTuple):
+class Beginning(Struct, gc=False):
     gtid: Gtid
     id: str  # the GTID as the server spells it
     seconds: int  # since 1970, when the server that made it committed it
@@ -32,6 +33,9 @@ class Beginning(NamedTuple):
     is_open: bool  # otherwise a BEGIN follows, or a single statement
     is_xa: bool
     event: bytes
+
+    def checksum(self, first_rows: bytes) -> int:
+        return zlib.crc32(first_rows, zlib.crc32(self.event))
 
 
 def beginning_of(event: bytes) -> Beginning:
@@ -94,21 +98,24 @@ class Tally:
         self.done = gtids.parse(position.gtids, is_mariadb=position.is_mariadb)
         self._before_last = gtids.parse(position.gtids, is_mariadb=position.is_mariadb)
         self.last: Beginning | None = None
+        self._last_rows = b""
 
     def first_version(self, beginning: Beginning) -> int:
         """The transaction's changes count on from it.  MariaDB's numbers may go down if two servers share a domain."""
         return version_at(max(self.done.count_with(beginning.gtid) - 1, self.done.count), self._position.offset)
 
-    def finish(self, beginning: Beginning, last_version: int) -> None:
+    def finish(self, beginning: Beginning, first_rows: bytes, last_version: int) -> None:
+        """`first_rows` is the transaction's first event with rows, of any table."""
         if self.last is not None:
             self._before_last.add(self.last.gtid)
         self.done.add(beginning.gtid)
-        self.last = beginning
+        self.last, self._last_rows = beginning, first_rows
         self._position.offset = (last_version >> NUMBER_BITS) + 1 - self.done.count
 
     def position(self) -> Position:
         position, last = self._position, self.last
         if last is not None:
             position.gtids = str(self.done)
-            position.last = LastTransaction(str(self._before_last), *last.gtid, last.seconds, zlib.crc32(last.event))
+            checksum = last.checksum(self._last_rows)
+            position.last = LastTransaction(str(self._before_last), *last.gtid, last.seconds, checksum)
         return position

@@ -91,7 +91,8 @@ class Writer:
         live = [index for index in batch if not writes[index].deleted and index not in stale]
         if not self.flow.creates:
             live = [index for index in live if stored[index] in present]
-        taken = self._taken([index for index in live if stored[index] not in present], present - {*stored.values()})
+        strangers = present.difference(stored[index] for index in batch)
+        taken = self._taken([index for index in live if stored[index] not in present], strangers)
         live = [index for index in live if index not in taken]
         self.db.run(self._statements(live, present))
         return stale | taken | self.read_back(live)

@@ -1,0 +1,68 @@
+"""How to read the rows of each table that matters.  The log describes a table again in every transaction."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from crdtsync.hub.connectors.mysql import marks, table_maps
+from crdtsync.hub.connectors.mysql.cascades import Cascades
+from crdtsync.hub.connectors.mysql.row_events import TABLE_NUMBER, RowReader
+from crdtsync.hub.connectors.mysql.rows import Source
+from crdtsync.hub.connectors.mysql.table_maps import NAME_AT, Unreadable
+from crdtsync.hub.connectors.mysql.tables import Name
+from crdtsync.hub.connectors.mysql.watch import Watch
+
+LAYOUTS_MAX = 10_000
+
+
+@dataclass(slots=True)
+class Layout:
+    """A table at this point of the log."""
+
+    name: Name
+    sources: list[Source]
+    reader: RowReader | None  # None if its rows cannot be read
+    fault: str = ""  # then, why
+    is_marks: bool = False
+    cascades: bool = False  # it takes part in foreign keys that change followed rows
+
+
+class Layouts:
+    def __init__(self, watch: Watch, cascades: Cascades) -> None:
+        self._watch, self._cascades = watch, cascades
+        self._by_description: dict[bytes, Layout | None] = {}
+        self.by_number: dict[bytes, Layout | None] = {}  # as the events of the present transaction name the tables
+
+    def forget(self) -> None:
+        """The followed tables have changed."""
+        self._by_description.clear()
+
+    def take(self, table_map: bytes) -> None:
+        description = table_map[NAME_AT:]
+        if description not in self._by_description:
+            if len(self._by_description) > LAYOUTS_MAX:
+                self.forget()
+            self._by_description[description] = self._layout(table_map)
+        self.by_number[table_map[TABLE_NUMBER]] = self._by_description[description]
+
+    def _layout(self, event: bytes) -> Layout | None:
+        """None for a table that does not matter."""
+        schema = self._watch.schema
+        name = schema.tables.folded(table_maps.name_in(event))
+        layout = Layout(name, self._watch.sources.get(name, []), None)
+        layout.is_marks, layout.cascades = name == schema.tables.name_of(marks.TABLE), name in self._cascades.tables
+        if not (layout.sources or layout.is_marks or layout.cascades):
+            return None
+        first = layout.sources[0] if layout.sources else None
+        compared = {key for source in layout.sources for key in source.keys} | self._cascades.columns_of(name)
+        compared.update(first.locator if first else ())
+        try:
+            columns = table_maps.columns_in(event, is_mariadb=schema.db.server.is_mariadb)
+            table, json_nulls = (first.table, first.json_nulls) if first else (self._cascades.tables.get(name), ())
+            reader = RowReader(columns, table, schema.charsets, json_nulls, compared)
+            if absent := {key for source in layout.sources for key in source.keys} - reader.names:
+                raise Unreadable(f"it had no column {min(absent)}")
+            layout.reader = reader
+        except Unreadable as error:
+            layout.fault = str(error)
+        return layout
