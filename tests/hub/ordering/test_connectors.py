@@ -72,3 +72,15 @@ def test_a_deferred_constraint_refuses_the_whole_transaction(target, connector):
         connector.write(lines, [put(1, later=2)])
     assert refusal.value.curable and target.rows("SELECT id FROM orders") == []
     assert outcomes(connector.write(lines, [put(1, later=2), put(2)])) == ["curable", "ok"]
+
+
+def test_each_row_that_a_foreign_key_refuses_is_found_in_a_large_batch(target, connector):
+    orders, lines = connector.flows
+    connector.write(orders, [put(number) for number in range(0, 40, 2)])
+    with connector.transaction():
+        writes = [put(number, parent=number) for number in range(20)]
+        results = connector.write(lines, [*writes, put(20, parent=None), put(21), delete(22)])
+        assert outcomes(results) == ["ok", "curable"] * 10 + ["ok"] * 3
+    results = connector.write(orders, [*map(delete, range(0, 40, 2)), put(1)])
+    assert outcomes(results) == ["curable"] * 10 + ["ok"] * 11
+    assert target.rows("SELECT count(*) FROM orders") == [(11,)]

@@ -28,6 +28,7 @@ from crdtsync.hub.connectors.postgres.pgoutput import MARK
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
 from crdtsync.hub.connectors.postgres.similar_keys import SimilarKeys
+from crdtsync.hub.connectors.postgres.violations import Violations
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.spec import Flow
@@ -38,6 +39,7 @@ CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: 
 # Find a batch's keys in the index and join them by hash, whatever the statistics say.  With those of a smaller or empty
 # table, the planner reads all of it for each batch, or compares every row with every key.
 BY_INDEX = "SET LOCAL enable_seqscan = off; SET LOCAL enable_nestloop = off; SET LOCAL jit = off"
+LOOKUP_MIN = 8  # writes; fewer are halved
 OK = Result()
 NO_COLUMNS: dict[str, Any] = {}
 
@@ -95,12 +97,23 @@ class Writer:
                 return self._attempt(batch, again=False)  # somebody else may have just inserted the key
             reason = error.diag.message_primary or ""  # the detail, and what follows a colon, quote the row's values
             reason = reason.partition(': "')[0] if self.flow.pii else reason
-            curable = error.pgcode in CURABLE
+            curable, at_fault = error.pgcode in CURABLE, self._at_fault(error, batch)
         except UnicodeError:
-            reason, curable = "it has text that is not valid Unicode", False
+            reason, curable, at_fault = "it has text that is not valid Unicode", False, set()
+        rejection = Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=curable)
         if len(batch) == 1:
-            return {batch[0]: Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=curable)}
+            return {batch[0]: rejection}
+        if at_fault:
+            others = [index for index in batch if index not in at_fault]
+            return dict.fromkeys(at_fault, rejection) | (self._attempt(others) if others else {})
         return self._attempt(batch[: len(batch) // 2]) | self._attempt(batch[len(batch) // 2 :])
+
+    def _at_fault(self, error: psycopg2.Error, batch: list[int]) -> set[int]:
+        """The writes that are known to fail with this error.  Triggers may change a row before it is checked."""
+        is_plain = self.simple and self.flow.creates and not self.history and self.writes[batch[0]].previous is None
+        if len(batch) < LOOKUP_MIN or not is_plain or not isinstance(error, errors.ForeignKeyViolation):
+            return set()
+        return Violations(self.db, self.table, self.keys, self.writes).of(error, batch)
 
     def _meeting_other_keys(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
         """The results of the writes that would find the row of another key."""
