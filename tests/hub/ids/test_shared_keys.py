@@ -115,6 +115,16 @@ def test_sequences_move_past_what_the_hub_writes_and_never_back(hub, office, bra
     assert branch("INSERT INTO customers DEFAULT VALUES RETURNING id, number, ticket") == [(5000000001, 501, 11)]
 
 
+def test_a_sequence_stays_out_of_another_databases_range(hub, office, branch):
+    office("CREATE TABLE customers (id INTEGER PRIMARY KEY, name)")
+    branch("CREATE TABLE customers (id serial PRIMARY KEY, name text)")
+    branch("INSERT INTO customers (name) VALUES ('Ada')")
+    office("INSERT INTO customers VALUES (5, 'Ben'), (1000000, 'Cleo')")
+    hub(hub_file(office, branch, entity=""))
+    until_names([branch], "Ada", "Ben", "Cleo")
+    assert branch("INSERT INTO customers DEFAULT VALUES RETURNING id") == [(6,)]
+
+
 @pytest.mark.long
 def test_a_sequence_that_advances_hands_out_no_number_twice(branch):
     from crdtsync.hub.connectors.postgres.database import Database as Connection  # these need psycopg2

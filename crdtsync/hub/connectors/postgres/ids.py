@@ -17,6 +17,7 @@ from crdtsync.hub.connectors.postgres.rows import version_at
 from crdtsync.hub.spec import Flow
 
 STEPS_MAX = 200_000  # take about 50 ms
+RANGE_GAP_MIN = 50_000  # unused numbers, beyond which those of a two-way table are taken for another database's range
 # The sequence that a column's default names, or that of its identity.
 SEQUENCES = """
     SELECT attname, seqrelid::regclass::text, seqrelid::int8, seqstart, seqincrement, seqmax,
@@ -51,6 +52,15 @@ class Sequence(NamedTuple):
     def is_near(self, db: Database, number: int) -> bool:
         """Whether it can get there without a jump."""
         return number - self.last(db) <= 10 * STEPS_MAX * self.step
+
+    def in_own_range(self, db: Database, numbers: list[int]) -> list[int]:
+        """Those of the sorted numbers that come before the first wide gap.  An unused sequence has no range yet."""
+        reached = db.one(f"SELECT pg_sequence_last_value({self.oid})")
+        for index, number in enumerate(numbers) if reached is not None else ():
+            if number - reached > RANGE_GAP_MIN * self.step:
+                return numbers[:index]
+            reached = max(reached, number)
+        return numbers
 
     def take(self, db: Database, count: int) -> list[int]:
         return [number for (number,) in db.query(f"SELECT nextval({self.oid}) FROM generate_series(1, {count})")]
@@ -90,14 +100,20 @@ def sequences_of(db: Database, resource: str) -> dict[str, Sequence]:
     return {column: Sequence(*rest) for column, *rest in rows}
 
 
-def advance_sequences(db: Database, resource: str, writes: Collection[Write]) -> None:
-    """Keep the application from getting the numbers that the hub is about to write.  `check` warns where it cannot."""
+def advance_sequences(db: Database, resource: str, writes: Collection[Write], *, is_two_way: bool) -> None:
+    """Keep the application from getting the numbers that the hub is about to write.  `check` warns where it cannot.
+
+    Databases that all insert may each have a range of ids.  A sequence that followed another's would cause collisions.
+    """
     for column, sequence in sequences_of(db, resource).items() if writes else ():
         values = (str(write.key_data.get(column, write.data.get(column))) for write in writes)
         numbers = (int(value) for value in values if value.isascii() and value.isdigit() and len(value) < 20)
-        past = max((number for number in numbers if number + sequence.step <= sequence.maximum), default=None)
-        if past is not None and sequence.may_take and (sequence.may_set or sequence.is_near(db, past)):
-            sequence.advance(db, past)
+        in_the_way = sorted(number for number in numbers if number + sequence.step <= sequence.maximum)
+        if not (in_the_way and sequence.may_take):
+            continue
+        in_the_way = sequence.in_own_range(db, in_the_way) if is_two_way else in_the_way
+        if in_the_way and (sequence.may_set or sequence.is_near(db, in_the_way[-1])):
+            sequence.advance(db, in_the_way[-1])
 
 
 def sequence_problems(db: Database, flow: Flow) -> Iterator[Problem]:
