@@ -79,7 +79,7 @@ class Cascades:
         self.tables, self._children = tables, {}
         for name, table in tables.items():
             if table is not None and (references := acting(table)):
-                keys = {key for source in sources.get(name, ()) for key in source.keys}
+                keys = {key for source in sources.get(name, ()) for key in (*source.keys, *source.locator)}
                 columns = keys.union(self._referenced(name), *(each.columns for each in references))
                 self._referrers[name] = referrers = Referrers(schema, table, references, columns)
                 for reference in references:

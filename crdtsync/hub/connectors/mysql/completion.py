@@ -42,7 +42,7 @@ def _complete(db: Database, incomplete: Sequence[tuple[Source, Event]], gaps: li
         waiting: dict[Key, list[Event]] = {}
         for event in (event for each, event in incomplete if each is source):
             waiting.setdefault(locator.of_row(event.data), []).append(event)
-        for condition in locator.any_of(waiting):
+        for condition in locator.any_of(key for key in waiting if locator.fits(key)):
             for raw in db.raw_rows(f"SELECT {source.format.sql} FROM {source.table.sql} WHERE {condition}"):
                 row = source.format.parse(raw)
                 for event in waiting.pop(locator.of_row(row), ()):

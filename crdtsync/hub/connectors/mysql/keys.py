@@ -35,6 +35,14 @@ class KeyColumns:
     def literals(self, key: Key) -> list[str]:
         return list(map(values.literal, self._columns, key))
 
+    def fits(self, key: Key) -> bool:
+        """A key from the log may be from before a change of its columns' types."""
+        try:
+            "".join(self.literals(key)).encode()
+        except (values.Unfit, UnicodeError):
+            return False
+        return True
+
     def equal(self, key: Key) -> str:
         """The condition for the rows that the server takes to have a key."""
         return " AND ".join(f"{quote(name)} = {v}" for name, v in zip(self.names, self.literals(key), strict=True))

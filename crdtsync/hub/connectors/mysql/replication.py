@@ -39,7 +39,6 @@ class Replication:
         self._cascades = Cascades(self._watch, self._tally)
         self._decoder = Decoder(self._watch, self._cascades, self._tally, mark)
         self._decoder.gaps += gaps
-        self._decoder.look()
         self._progress, self._end = LogProgress(), 0
         self._seen, self._advanced = "", time.monotonic()  # the transactions at the last look, and since when
         self._tables_seen = time.monotonic()
@@ -52,6 +51,7 @@ class Replication:
 
     def follow(self) -> Iterator[Page]:
         decoder = self._decoder
+        decoder.look()
         self._look()
         self._cascades.learn()
         yield from self._pages(is_due=True)

@@ -9,6 +9,7 @@ from crdtsync.hub.connectors.mysql.database import Database
 from crdtsync.hub.connectors.mysql.tables import Relation
 
 SETTINGS = {"binlog_format": "ROW", "binlog_row_image": "FULL", "binlog_row_metadata": "FULL"}
+OLD_FORMAT = "/* mariadb-5.3 */"
 GTID_MODES = ("OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON")  # a running server takes one step at a time
 
 
@@ -27,12 +28,20 @@ def server_obstacles(db: Database) -> Iterator[str]:
             sessions = "" if name == "binlog_row_metadata" else " Sessions that are open keep the old value."
             fix = f"SET {'GLOBAL' if is_mariadb else 'PERSIST'} {name} = '{value}';"
             yield f"{name} is {found[name]}.{sessions} {keep}: {fix}"
+    if is_mariadb and _is_silent_replica(db):
+        yield "The server does not log what it replicates. Use its primary, or restart it with log_slave_updates."
     if (mode := found.get("gtid_mode", "ON")) != "ON":
         steps = " ".join(f"SET PERSIST gtid_mode = {step};" for step in GTID_MODES[GTID_MODES.index(mode) + 1 :])
         yield (
             f"gtid_mode is {mode}. If the server has replicas, take each step on all of them before the next. "
             f"Run: SET PERSIST enforce_gtid_consistency = ON; {steps}"
         )
+
+
+def _is_silent_replica(db: Database) -> bool:
+    if db.one("SELECT @@log_slave_updates"):
+        return False
+    return any(int(count) for _, count in db.query("SHOW GLOBAL STATUS LIKE 'Slaves_running'"))
 
 
 def filter_obstacle(database: str, status: horizon.LogStatus) -> str:
@@ -47,6 +56,9 @@ def table_obstacle(table: Relation, status: horizon.LogStatus) -> str:
     database, name = table.name
     if table.kind == "SYSTEM VERSIONED":
         return f"The table {name} is system-versioned, so its log has past rows as well. Read a table that is not."
+    if any(column.declared.endswith(OLD_FORMAT) for column in table.columns.values()):
+        fix = f"SET GLOBAL mysql56_temporal_format = ON; ALTER TABLE {table.sql} FORCE;"
+        return f"The table {name} stores times in an old format, which the log does not describe. Run: {fix}"
     return filter_obstacle(database, status)
 
 

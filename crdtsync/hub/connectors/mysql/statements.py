@@ -113,4 +113,5 @@ def _names(tokens: list[str], words: list[str], places: list[int], database: str
             names.append((parts[0], parts[2]))
         elif parts:
             names.append((database, parts[0]))
-    return names
+    # A name that a session has spelled in another character set than UTF-8 may be any.
+    return [(within, table if table.isprintable() else "") for within, table in names]

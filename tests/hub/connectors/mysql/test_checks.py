@@ -66,12 +66,20 @@ def test_the_advice_corrects_the_servers_settings(site):
     assert all(f"binlog_{name}" in told for name in wrong)
 
 
+def test_the_advice_converts_an_old_format_of_times(site_at, mariadb_url):
+    site = site_at(mariadb_url)
+    create = "CREATE TABLE items (id int PRIMARY KEY, made datetime(3))"
+    site.run(f"SET GLOBAL mysql56_temporal_format = OFF; {create}; SET GLOBAL mysql56_temporal_format = ON")
+    assert "old format" in follow_advice(site, flow("items"))
+
+
 def test_a_wrong_password_is_not_shown(site, guest):
     with pytest.raises(Unavailable, match="Access denied") as failure:
         site.connector(flow("seen"), guest, 'password = "mistaken"').check()
     assert "mistaken" not in str(failure.value)
 
 
+@pytest.mark.long
 def test_a_server_that_does_not_answer_is_unavailable(site_at):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         site = site_at(f"mysql://root@127.0.0.1:{silent.getsockname()[1]}/erp")

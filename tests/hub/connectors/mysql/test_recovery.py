@@ -102,6 +102,17 @@ def test_a_replica_takes_over(site_at, kind):
         assert lost.version < event.version
 
 
+@pytest.mark.long
+def test_a_replica_that_does_not_log_is_refused(site_at, mariadb_server):
+    with MariaDBServer(server_id=2, log_slave_updates="OFF") as replica:
+        site = site_at(replica.url())
+        source = f"MASTER_HOST = '127.0.0.1', MASTER_PORT = {mariadb_server.port}, MASTER_USER = 'root'"
+        ((end,),) = execute(mariadb_server.url(), "SELECT @@gtid_binlog_pos")
+        site.run(f"SET GLOBAL gtid_slave_pos = '{end}'; CHANGE MASTER TO {source}, MASTER_USE_GTID = slave_pos")
+        site.run("START REPLICA")
+        until(lambda: any("log_slave_updates" in each.message for each in site.connector(FLOW).check()), SECONDS)
+
+
 def test_domains_of_mariadb_count_together(site_at, mariadb_url):
     site = site_at(mariadb_url)
     site.run(ITEMS)

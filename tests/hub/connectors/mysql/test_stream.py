@@ -201,6 +201,14 @@ def test_migrations_are_gaps_of_their_tables(site, stream):
         assert (stream.changes(), sorted(set(stream.take_gaps()))) == ([], gaps), statement
 
 
+def test_a_migration_in_another_character_set_is_a_gap(site):
+    site.run(ITEMS.replace("items", "café"))
+    stream = site.follow(flow("cafe").replace('resource = "cafe"', 'resource = "café"'))
+    with closing(connect(site.url, charset="latin1")) as session:
+        session.cursor().execute("TRUNCATE café")
+    assert (stream.changes(), stream.take_gaps()) == ([], [("emptied", "café")])
+
+
 def test_rows_are_read_with_the_columns_of_their_time(site, stream):
     site.run("INSERT INTO items VALUES (1, 'a', 1); ALTER TABLE items DROP name, ADD price int FIRST")
     site.run("INSERT INTO items VALUES (5, 2, 1)")

@@ -102,6 +102,7 @@ def test_what_holds_a_flow(site):
             writer(site, resource)(put(1))
 
 
+@pytest.mark.long
 def test_a_row_beyond_the_packet_limit_is_refused_alone(site):
     site.run("CREATE TABLE items (id int PRIMARY KEY, name longtext)")
     ((limit,),) = site.run("SELECT @@max_allowed_packet")
