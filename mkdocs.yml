@@ -50,6 +50,7 @@ nav:
       - guide/import-export.md
       - guide/hub.md
       - guide/hub-databases.md
+      - guide/hub-transactions.md
       - guide/hub-ids.md
       - guide/hub-operations.md
       - guide/hub-verification.md

@@ -23,6 +23,7 @@
 | `epoch`       | tells when a target may have lost rows                    |
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |
+| `violations`  | finds the rows of a batch that a foreign key refuses      |
 | `renames`     | changes keys in place                                     |
 | `ids`         | takes ids from sequences, and advances them               |
 | `services`    | how managed services change a setting                     |
