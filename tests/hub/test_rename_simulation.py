@@ -58,6 +58,9 @@ class Table:
         self.rows.remove(row)
         self._logged(row, deleted=True, **marks)
 
+    def may_write(self, flow):
+        return True
+
     def has_read_until(self, moment):
         """As the hub's source of the system."""
         return self.read == len(self.log)

@@ -236,3 +236,17 @@ def test_many_waiting_rows_are_written_once_their_parents_are_there(source, targ
     source.run(f"{series(600)} INSERT INTO orders SELECT i, 'late' FROM n")
     await_equal(source, target, TABLES)
     until(lambda: not letters(running))
+
+
+def test_a_sequence_does_not_follow_the_spare_key_of_a_swap(source, database, hub):
+    target = database("postgres")
+    source.run("CREATE TABLE items (id integer PRIMARY KEY, name text); INSERT INTO items VALUES (1, 'a'), (2, 'b')")
+    target.run("CREATE TABLE items (id serial PRIMARY KEY, name text)")
+    hub(hub_file(source, target, ["items"]))
+    await_equal(source, target, ["items"])
+    moves = (1, 0), (2, 1), (0, 2)
+    source.run(";".join(f"UPDATE items SET id = {new} WHERE id = {old}" for old, new in moves))
+    await_equal(source, target, ["items"])
+    source.run("UPDATE items SET id = 7 WHERE id = 2")
+    await_equal(source, target, ["items"])
+    assert target.rows("INSERT INTO items (name) VALUES ('c') RETURNING id") == [(8,)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any
+from urllib.parse import unquote
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.postgres.database import Transaction
@@ -18,6 +19,12 @@ IS_FIXED = """
     SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = {oid} AND attidentity = 'a' AND attname IN ({names}))
         AND NOT EXISTS (SELECT FROM pg_constraint WHERE confrelid = {oid})
 """
+
+
+def _has_spare_key(write: Write) -> bool:
+    """Such a key is near the end of its type, where no sequence must follow."""
+    parts = [write.key] if len(write.key_data) == 1 else [unquote(part) for part in write.key.split("/")]
+    return sorted(parts) != sorted(map(str, write.key_data.values()))
 
 
 class Renamer(Writer):
@@ -39,7 +46,8 @@ class Renamer(Writer):
             self._mark(transaction, batch)
         names = ", ".join(map(self.db.literal, self.keys))
         copies = not self.reads_back and transaction.query(IS_FIXED.format(oid=self.table.oid, names=names))[0][0]
-        advance_sequences(self.db, self.flow.resource, [self.writes[index] for index in batch])
+        lasting = [self.writes[index] for index in batch if not _has_spare_key(self.writes[index])]
+        advance_sequences(self.db, self.flow.resource, lasting, is_two_way=self.reads_back)
         stored: Stored = {}
         results = {}
         for index in batch:
