@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.mysql import cascades, horizon, marks, requirements
 from crdtsync.hub.connectors.mysql.binlog import BinaryLog, NotInLog
 from crdtsync.hub.connectors.mysql.database import DENIED, error_number, quote, quoted, text_literal
 from crdtsync.hub.connectors.mysql.horizon import LogStatus
+from crdtsync.hub.connectors.mysql.keys import BINARY
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import MissingTable, Name, Relation, qualified
@@ -195,6 +196,9 @@ def _columns(flow: Flow, table: Relation) -> Iterator[Problem]:
 
 def _key(flow: Flow, table: Relation) -> Iterator[Problem]:
     keys, options, name = sql.key_columns(flow), flow.options, table.name[1]
+    for key in (key for key in keys if key in flow.key_paths and flow.inbound and table.columns[key].type in BINARY):
+        advice = f"Add a unique column that is generated as HEX({quote(key)}), and read the table by that."
+        yield Problem(f"A key must be text or a number, but {name}.{key} is binary. {advice}", flow, "key")
     if options.mode == "outbox":
         order = paging_key(table)
         if flow.backfill and not options.order_column and not (order and table.columns[order[0]].is_numbered):

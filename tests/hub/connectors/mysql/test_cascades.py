@@ -109,12 +109,14 @@ def test_random_changes_leave_a_copy_equal(site, stream):
     assert not stream.gaps
 
 
-def test_cascades_while_the_hub_was_stopped_wait_for_nobody(site, hub):
+def test_cascades_wait_for_nobody_even_if_the_hub_was_stopped(site, hub):
     site.run(f"{TABLES}; ALTER TABLE items ADD quantity int DEFAULT 1")
     text = hub_file(site.url, flow("items", key=["sale", "line"], more="deletes_max = 0"))
     running = hub(text)
     node = running.node
     until(lambda: len(list(node.keys("items:"))) == 2, SECONDS)
+    site.run("DELETE FROM customers WHERE code = 'bob'")
+    until(lambda: list(node.keys("items:")) == ["items:1/1"], SECONDS)
     running.stop()
     site.run("DELETE FROM customers")
     hub(text)

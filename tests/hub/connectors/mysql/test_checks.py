@@ -73,6 +73,17 @@ def test_the_advice_converts_an_old_format_of_times(site_at, mariadb_url):
     assert "old format" in follow_advice(site, flow("items"))
 
 
+def test_a_binary_key_is_read_by_a_column_with_its_text(site):
+    site.run("CREATE TABLE items (id binary(16) PRIMARY KEY)")
+    (problem,) = site.connector(flow("items")).check()
+    assert "HEX(`id`)" in problem.message
+    site.run("ALTER TABLE items ADD name char(32) AS (HEX(id)) VIRTUAL UNIQUE")
+    assert site.connector(flow("items", key="name")).check() == []
+    stream = site.follow(flow("items", key="name"))
+    site.run("INSERT INTO items (id) VALUES (X'ab'); DELETE FROM items")
+    assert [event.data["name"] for event in stream.read()] == ["AB".ljust(32, "0")] * 2
+
+
 def test_a_wrong_password_is_not_shown(site, guest):
     with pytest.raises(Unavailable, match="Access denied") as failure:
         site.connector(flow("seen"), guest, 'password = "mistaken"').check()
