@@ -6,5 +6,6 @@
 | `mapper`     | a flow's `key`, `map`, `where` and transforms                  |
 | `fields`     | types and encrypts the values of an entity                     |
 | `values`     | the conversion for each type                                   |
+| `sameness`   | compares values that systems hold in different types           |
 | `validation` | an entity's schema, rules and references                       |
 """

@@ -16,6 +16,7 @@ from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.edit import EXISTS, NEVER, Edit, fields_of
 from crdtsync.hub.links.link import Link
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.policies import Candidate
 from crdtsync.hub.pii import masked
@@ -162,7 +163,7 @@ def _values(creator: Creator) -> dict[str, Any]:
 
 def _differ(one: Creator, other: Creator) -> bool:
     theirs = _values(other)
-    return any(theirs.get(name, value) != value for name, value in _values(one).items())
+    return not all(same(theirs.get(name, value), value) for name, value in _values(one).items())
 
 
 def _heading(creator: Creator) -> str:

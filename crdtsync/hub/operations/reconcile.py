@@ -21,13 +21,13 @@ from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.logs import queues, verifications
+from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparison import Comparison, Mismatch, Vanished
 from crdtsync.hub.operations.description import check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.listing import Listed, Listing
 from crdtsync.hub.operations.reading import shown
-from crdtsync.hub.operations.sameness import same
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pii import Cipher

@@ -12,7 +12,7 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
-from crdtsync.hub.operations.sameness import is_stamp, is_stored_form, same
+from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.operations.stamps import stamped
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pieces import Reference

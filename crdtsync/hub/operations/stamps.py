@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from datetime import date, datetime
 from typing import Any
 
-from crdtsync.hub.operations.sameness import seconds_of
+from crdtsync.hub.mapping.sameness import seconds_of
 
 NOW_SECONDS = 120  # a time this close to the present was taken from the clock
 ZONES_SECONDS = 15 * 3600  # and one without a time zone may be local

@@ -103,6 +103,21 @@ def test_old_rows_and_equal_new_rows_are_one_record(hub, office, till):
     assert conflicts(running) == []
 
 
+@pytest.mark.long
+def test_equal_new_rows_are_one_record_whichever_types_the_databases_have(hub, office, branch):
+    both = [office, branch]
+    for db in both:
+        db(f"CREATE TABLE customers (id {db.id}, name text, credit numeric(8, 2), born date, seen timestamp)")
+    ready(hub(hub_file(*both, entity=""))).stop()
+    for db in both:
+        db("INSERT INTO customers VALUES (1, 'Ada', 9.99, '1815-12-10', '2026-01-31 09:30:00')")
+    running = hub(hub_file(*both, entity=""))
+    office("INSERT INTO customers (id, name) VALUES (2, 'Ben')")
+    branch("INSERT INTO customers (id, name) VALUES (3, 'Cleo')")
+    until_names(both, "Ada", "Ben", "Cleo")
+    assert conflicts(running) == []
+
+
 def test_sequences_move_past_what_the_hub_writes_and_never_back(hub, office, branch):
     office("CREATE TABLE customers (id INTEGER PRIMARY KEY, name, number, ticket)")
     branch("CREATE SEQUENCE tickets INCREMENT 2 MAXVALUE 100")
