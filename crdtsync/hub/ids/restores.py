@@ -1,46 +1,75 @@
-"""A restore sets a database's counters back, so a new row can get the id of a row that the restore has removed.
+"""A restore or a truncation sets a database's counters back, so a new row can get the id of a row that it has removed.
 
 Such a row is paired with a key of its own.  The lost record then has no id there, and gets another if it is kept.
+
+A table that was emptied may also be reloaded with the same records.  There a row is the old record if its `match`
+fields are unchanged, or without those, most of its values.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.config.ids import IdColumns
+from crdtsync.hub.config.ids import IdColumns, column_of, match_fields, path_of
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.ids.pairs import Pair, Pairs
-from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.logs import verifications
+from crdtsync.hub.mapping.sameness import same
+from crdtsync.hub.pieces import Reference
+from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.state import State
 
 
-def is_restored(store: State, table: IdColumns, gaps: Sequence[Gap]) -> bool:
-    """Whether a table was restored, and not brought in line since.  One that was emptied too is being reloaded."""
+def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
+    """Which of `restored` and `emptied` has happened to a table since it was last brought in line."""
     stored = verifications.open_gap(store, table.reader)
     kinds = {
         *(stored.kinds if stored else ()),
         *(gap.kind for gap in gaps if gap.resource in ("", table.flow.resource)),
     }
-    return "restored" in kinds and "emptied" not in kinds
+    return {kind for kind in ("restored", "emptied") if kind in kinds}
 
 
-def pair_newcomers(store: State, pairs: Pairs, events: Sequence[Event], translated: Sequence[Event]) -> bool:
-    """`events` are a page of the log, and `translated` the same with the hub's keys.  Returns whether it had any."""
+def pair_newcomers(
+    config: HubConfig, store: State, pairs: Pairs, kinds: Collection[str], events: Sequence[tuple[Event, Event]]
+) -> bool:
+    """`events` are a page of the log, each also with the hub's keys.  Returns whether it had a newcomer."""
     flow, work = pairs.flow, Work(store)
     prefix, seen, found = state.link_prefix(flow.entity, flow.link), set[str](), []
-    for event, row in zip(events, translated, strict=True):
+    for event, row in events:
         if event.resource != flow.resource or (key := str(row.data.get(pairs.column))) in seen:
             continue
         seen.add(key)
         if event.type != "insert" or event.own or event.version is None:
             continue
         link = work.link(work.record(flow.entity, key), prefix)
-        differs = any(link.known.get(name, value) != value for name, value in row.data.items())
-        if link.known.get(EXISTS) and link.version < event.version and (differs or flow.map):
+        if not (link.known.get(EXISTS) and link.version < event.version):
+            continue
+        if "emptied" in kinds:
+            is_new = not _is_reloaded(config, flow, link.known, row.data)
+        else:
+            is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
+        if is_new:
             id, since = int(event.data[pairs.column]), int(event.version)
             found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
     pairs.add(found)
     return bool(found)
+
+
+def _is_reloaded(config: HubConfig, flow: Flow, known: Snapshot, row: dict[str, Any]) -> bool:
+    """Whether a row is the one that had its id before.  Encrypted and large values are not compared."""
+    is_unchanged = {}
+    for name, value in fields_of(known).items():
+        column = column_of(path_of(config, flow, name) or "@")
+        is_comparable = column in row and not (flow.transform or is_sealed(value) or Reference.parse(value))
+        if is_comparable and (value is not None or row[column] is not None):
+            is_unchanged[name] = same(value, row[column])
+    natural_key = match_fields(config.entities[flow.entity])
+    if natural_key and all(name in is_unchanged for name in natural_key):
+        return all(is_unchanged[name] for name in natural_key)
+    return not is_unchanged or sum(is_unchanged.values()) > len(is_unchanged) / 2

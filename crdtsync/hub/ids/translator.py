@@ -82,9 +82,10 @@ class Translator(Connector):
             if pairs.spelling.is_plain:
                 ids = (as_id(each.data.get(table.id)) for each in page.events if each.resource == table.flow.resource)
                 origins.note_highest_id(self._store, entity, max(filter(None, ids), default=0))
-            is_in_doubt = pairs.table is not None and restores.is_restored(self._store, table, page.gaps)
-            if is_in_doubt and restores.pair_newcomers(self._store, pairs, page.events, events):
-                events = self._reader.logged(page.events)
+            if pairs.table is not None and (kinds := restores.setbacks(self._store, table, page.gaps)):
+                both = list(zip(page.events, events, strict=True))
+                if restores.pair_newcomers(self._config, self._store, pairs, kinds, both):
+                    events = self._reader.logged(page.events)
         return events
 
     def _watch(self) -> None:

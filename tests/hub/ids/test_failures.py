@@ -122,6 +122,23 @@ def test_after_a_restore_new_rows_do_not_overwrite_the_lost_ones(hub, office, ti
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("name", "match"), [("branch", ""), ("depot", 'match = "email"')])
+def test_after_a_truncation_only_a_reloaded_row_is_the_old_record(hub, office, request, name, match):
+    both = [office, emptied := request.getfixturevalue(name)]
+    for db in both:
+        db(f"CREATE TABLE customers (id {db.id}, name text, email text, city text)")
+    office("INSERT INTO customers VALUES (1, 'Ada', 'ada@example.com', 'Bath'), (2, 'Ben', 'ben@example.com', 'York')")
+    ready(hub(hub_file(*both, entity=f'ids = "local"\n{match}')))
+    until_names(both, "Ada", "Ben")
+    emptied("TRUNCATE customers" + " RESTART IDENTITY" * (name == "branch"))
+    benno = f"('Benno', 'ben@example.com', '{'Leeds' if match else 'York'}')"
+    emptied(f"INSERT INTO customers (name, email, city) VALUES ('Zed', 'zed@example.com', 'Bath'), {benno}")
+    assert emptied.ids() == {"Zed": 1, "Benno": 2}
+    until(lambda: {"Zed", "Benno"} <= office.ids().keys())
+    assert office.ids()["Zed"] > office.ids()["Benno"] == 2
+
+
+@pytest.mark.long
 def test_a_database_without_its_pairs_is_matched_again_under_another_name(hub, office, till):
     both = [office.create(), till.create()]
     office.add("Ada")
