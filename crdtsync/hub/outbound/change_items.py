@@ -40,7 +40,7 @@ class ChangeItems:
             write.deleted = write.erase = True
             write.transition = Transition("delete", None, step.system, step.transaction)
             return True
-        if not self._meets_condition(step):
+        if not self._meets_condition(step, write.key_data):
             return False
         before, after = self._shaped(step.before), self._shaped(step.after)
         if not self._is_wanted(before, after):
@@ -50,11 +50,11 @@ class ChangeItems:
         write.transition = Transition(_kind(step, before, after), before, step.system, step.transaction)
         return True
 
-    def _meets_condition(self, step: Step) -> bool:
+    def _meets_condition(self, step: Step, key: Values) -> bool:
         """To `when`, a record that only gets another key, or is sent in a backfill, has the same values as before."""
         if self._when is None:
             return True
-        old, new = self._clear(step.before), self._clear(step.after)
+        old, new = self._clear(key, step.before), self._clear(key, step.after)
         if step.kind != "change":
             old = new = old if new is None else new
         try:
@@ -70,8 +70,9 @@ class ChangeItems:
             return self._flow.creates
         return before != after or self._when is not None  # which may be about a field that the flow does not send
 
-    def _clear(self, record: Values | None) -> Values | None:
-        return None if record is None else as_none(self._mapper.fields.unseal(record))
+    def _clear(self, key: Values, record: Values | None) -> Values | None:
+        """With its key, as in a message."""
+        return None if record is None else key | as_none(self._mapper.fields.unseal(record))
 
     def _shaped(self, record: Values | None) -> dict[str, Any] | None:
         """None if the system should not have the record."""

@@ -221,6 +221,14 @@ def test_when_selects_a_transition_and_a_new_key_is_none(hub, systems):
     assert sent(running, systems) == [("A", {"status": "new"}, paid), ("A", {"status": "packed"}, paid)]
 
 
+@pytest.mark.long
+def test_when_sees_the_key_as_the_message_has_it(hub, systems):
+    running = ready(hub(hub_file("""when = "new.id == 'B'" """)))
+    put_statuses(systems, "A", "new")
+    put_statuses(systems, "B", "new")
+    assert sent(running, systems) == [("B", None, {"status": "new"})]
+
+
 def test_a_condition_that_fails_makes_a_dead_letter_and_the_flow_goes_on(hub, systems):
     running = ready(hub(hub_file("when = 'length(new.status) > `0`'")))
     put_statuses(systems, "A", 7, "paid")
