@@ -4,7 +4,8 @@ If the rows differ, that is a conflict of the kind `creation` about the whole re
 it has, and no database is updated.  The conflict ends when a person chooses a row, or when one of the rows is deleted
 or gets another key.  Such a deletion is not passed on, since it is not about the other row.
 
-Rows that a backfill has found in both databases are one record.
+Rows that a backfill has found in both databases are one record.  Other sources, such as a payment's webhook, use a
+key to name a record that exists, so their rows only edit it.
 """
 
 from __future__ import annotations
@@ -87,7 +88,8 @@ class Creations:
 
     def _creators(self, work: Work, record: Record) -> list[Creator]:
         """The earliest first."""
-        links = [(route, work.link(record, route.link_prefix)) for route in self._routes]
+        routes = (route for route in self._routes if _may_choose_keys(work, route))
+        links = [(route, work.link(record, route.link_prefix)) for route in routes]
         found = [Creator(route, link, link.edits[EXISTS]) for route, link in links if EXISTS in link.edits]
         return sorted(found, key=lambda each: each.edit.time)
 
@@ -107,6 +109,8 @@ class Creations:
         if not any(each.route.two_way for each in rows) or not any(self._is_new(work, record, each) for each in rows):
             return False
         if not any(has_generated_key(work.state, each.route.flow) for each in rows):
+            return False
+        if sum(not _is_supplement(each, rows) for each in rows) < 2:
             return False
         if not record.inserted and (_has_received(later, earlier.edit.time) or _has_received(earlier, later.edit.time)):
             return False
@@ -149,6 +153,16 @@ class Creations:
         ]
         self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON)
         record.merged.conflicts[WHOLE_RECORD].since = rows[-1].edit.time
+
+
+def _may_choose_keys(work: Work, route: Route) -> bool:
+    """Whether a system generates keys, or is a database that also gets the new rows of the others."""
+    return has_generated_key(work.state, route.flow) or (route.two_way and route.exact and route.flow.creates)
+
+
+def _is_supplement(creator: Creator, rows: list[Creator]) -> bool:
+    """Whether a table that is only read has just some of the fields.  In SQLite, any integer key looks generated."""
+    return not creator.route.two_way and any(_values(creator).keys() < _values(each).keys() for each in rows)
 
 
 def _has_received(creator: Creator, time: float) -> bool:

@@ -7,7 +7,7 @@ import pytest
 
 from crdtsync.hub import state
 from crdtsync.hub.operations import actions, check, status
-from tests.hub.helpers import ready, rows, until
+from tests.hub.helpers import flow, ready, rows, system, until
 from tests.hub.ids.databases import Database, Postgres, hub_file, letters, until_all, until_names
 from tests.hub.servers.postgres import psycopg2
 
@@ -116,6 +116,39 @@ def test_equal_new_rows_are_one_record_whichever_types_the_databases_have(hub, o
     branch("INSERT INTO customers (id, name) VALUES (3, 'Cleo')")
     until_names(both, "Ada", "Ben", "Cleo")
     assert conflicts(running) == []
+
+
+def test_a_message_about_a_new_row_updates_it(hub, office, systems):
+    running = ready(hub(hub_file(office.create(), entity="") + system("crm") + flow("crm", "in", entity="customers")))
+    office.add("Ada")
+    until(lambda: "customers:1" in running.node)
+    systems["crm"].put("1", name="Ada L", email=None, referrer=None)
+    until_names([office], "Ada L")
+    assert conflicts(running) == []
+
+
+@pytest.mark.long
+def test_a_table_that_is_only_read_and_has_some_of_the_fields_updates_a_new_row(hub, office, till):
+    till("CREATE TABLE customers (id INTEGER PRIMARY KEY, name text)")
+    running = ready(hub(hub_file(office.create(), till, entity="", directions={"till": "in"})))
+    office.add("Ada")
+    until(lambda: "customers:1" in running.node)
+    till("INSERT INTO customers VALUES (1, 'Ada L')")
+    until_names([office], "Ada L")
+    assert conflicts(running) == []
+
+
+@pytest.mark.long
+def test_a_like_table_that_is_only_read_overwrites_no_new_row(hub, office, till):
+    running = ready(hub(hub_file(office.create(), till.create(), entity="", directions={"till": "in"})))
+    office.add("Ada")
+    until(lambda: "customers:1" in running.node)
+    till.add("Ben")
+    until(lambda: conflicts(running))
+    till("DELETE FROM customers")
+    until(lambda: not conflicts(running))
+    till("INSERT INTO customers (id, name) VALUES (2, 'Cleo')")
+    until_names([office], "Ada", "Cleo")
 
 
 def test_sequences_move_past_what_the_hub_writes_and_never_back(hub, office, branch):
