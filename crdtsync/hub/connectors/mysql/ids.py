@@ -12,7 +12,7 @@ from crdtsync.hub.connectors.mysql import horizon
 from crdtsync.hub.connectors.mysql.database import quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.rows import version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
-from crdtsync.hub.connectors.mysql.tables import condition
+from crdtsync.hub.connectors.mysql.tables import last_id
 from crdtsync.hub.connectors.mysql.writer import OK, Results, Writer
 from crdtsync.hub.connectors.numbering import Numbering
 from crdtsync.hub.spec import Flow
@@ -76,12 +76,11 @@ class MySQLNumbering(Numbering):
         """The lock keeps the application from taking an id between the look and the change."""
         with unavailable_on_error():
             table = self._tables.require(flow.resource)
-            query = f"SELECT auto_increment - 1 FROM information_schema.tables WHERE {condition(table.name)}"
-            if (given := int(self._db.one(query) or 0)) >= highest:
+            if (given := last_id(self._db, table)) >= highest:
                 return given
             with closing(self._db.another()) as db:
                 db.run([f"LOCK TABLES {table.sql} WRITE"])
-                if (given := int(db.one(query) or 0)) < highest:
+                if (given := last_id(db, table)) < highest:
                     db.run([f"ALTER TABLE {table.sql} AUTO_INCREMENT = {highest + 1}"])
             return given
 

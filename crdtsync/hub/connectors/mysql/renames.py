@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from urllib.parse import unquote
+
 from crdtsync.hub.connector import Result
 from crdtsync.hub.connectors.mysql import keys, values
 from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.keys import Key
+from crdtsync.hub.connectors.mysql.tables import last_id
 from crdtsync.hub.connectors.mysql.writer import Results, Writer
 from crdtsync.hub.connectors.sql import KEY_TAKEN
+
+SKIPPED_IDS_MAX = 32_767
 
 
 class Renamer(Writer):
@@ -22,6 +27,9 @@ class Renamer(Writer):
             if self.lock([new]) - {old}:  # the row under a key that only compares as equal may be the one that moves
                 refused[index] = Result("rejected", KEY_TAKEN.format(table=self.flow.resource))
                 continue
+            if self._would_use_up_ids(index):
+                refused[index] = Result("rejected", "That key would raise the table's AUTO_INCREMENT counter too far.")
+                continue
             assignments = zip(map(quote, self.key.names), self.key.literals(new), strict=True)
             changes = ", ".join(f"{name} = {value}" for name, value in assignments)
             self.db.run([f"UPDATE {self.table.sql} SET {changes} WHERE {self.row_with(old)}"])
@@ -29,6 +37,18 @@ class Renamer(Writer):
         for old in vacated:
             self.owners.release(keys.texts(old))
         return refused | self.read_back([index for index in batch if index not in refused])
+
+    def _would_use_up_ids(self, index: int) -> bool:
+        """A spare key, under which a row only waits, would leave the counter above it.  The hub then tries another."""
+        write = self.writes[index]
+        if self.key.given(write.key_data) == [unquote(part) for part in write.key.split("/")]:
+            return False
+        for name, value in zip(self.key.names, self.keys[index], strict=True):
+            column = self.table.columns[name]
+            is_roomy = values.INTEGERS.get(column.type, 8) > 2
+            if column.is_numbered and value > (SKIPPED_IDS_MAX if is_roomy else 0):
+                return bool(value > last_id(self.db, self.table))
+        return False
 
     def _old_key(self, index: int) -> Key | None:
         """None if no row can have it."""

@@ -125,6 +125,11 @@ def condition(name: Name) -> str:
     return f"table_schema = {text_literal(name[0])} AND table_name = {text_literal(name[1])}"
 
 
+def last_id(db: Database, table: Relation) -> int:
+    """The highest that AUTO_INCREMENT has given out or passed."""
+    return int(db.one(f"SELECT auto_increment - 1 FROM information_schema.tables WHERE {condition(table.name)}") or 0)
+
+
 class Tables:
     """Describes a table again only when its definition has changed."""
 

@@ -49,6 +49,16 @@ def test_keys_that_differ_by_case_or_padding_keep_to_their_rows(site):
     assert site.run("SELECT * FROM items ORDER BY id") == [("A", "third"), ("B", "second")]
 
 
+def test_a_spare_key_does_not_use_up_the_ids(site):
+    site.run("CREATE TABLE items (id int AUTO_INCREMENT PRIMARY KEY); INSERT INTO items VALUES (1), (2)")
+    write = writer(site)
+    to_spare_keys = [replace(rename("1", spare), key="2") for spare in ("2100000000", "-500")]
+    assert [outcomes(write(each)) for each in to_spare_keys] == [["rejected"], ["ok"]]
+    site.run("INSERT INTO items () VALUES ()")
+    assert outcomes(write(rename("2", "100000"))) == ["ok"]
+    assert site.run("SELECT id FROM items ORDER BY id") == [(-500,), (3,), (100_000,)]
+
+
 def test_without_a_unique_index_each_spelling_has_its_row(site):
     site.run(
         "CREATE TABLE items (id varchar(5), name text); INSERT INTO items VALUES ('a', '1'), ('A', '2'), ('a ', '3')"
