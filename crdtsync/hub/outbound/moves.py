@@ -173,7 +173,10 @@ class Mover:
         wanted, composite = places.get(start).records[0], len(self._flow.key_paths) > 1
         spare = spare_keys.spare_key(start, wanted, self._attempts[start], composite=composite)
         is_free = work.entity(self._flow.entity).row(spare) is None and not places.is_moving(spare)
-        return spare if is_free and len(spare.encode()) <= state.KEY_BYTES_MAX else ""
+        if is_free and len(spare.encode()) <= state.KEY_BYTES_MAX:
+            return spare
+        self._attempts[start] += 1  # all keys of this kind may be taken
+        return ""
 
     def _wait_for_parked(self, work: Work, key: str, record_key: str) -> None:
         moved = work.record(self._flow.entity, record_key).merged.moved
