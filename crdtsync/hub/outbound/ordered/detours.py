@@ -46,8 +46,11 @@ def without_unique_values(item: Item, table: Table, keys: Sequence[tuple[str, ..
         if attempt == 0 and (nullable := [name for name in columns if name in table.nullable]):
             found[nullable[-1]] = None
             continue
-        spares = ((name, _spare(changed[name], attempt)) for name in columns if name not in table.referring)
-        found |= [(name, value) for name, value in spares if value is not None][-1:]
+        for name in reversed(columns):
+            if name not in table.referring and (spare := _spare(changed[name], attempt)) is not None:
+                is_counted = name in table.generated and isinstance(spare, int)
+                found[name] = -abs(spare) if is_counted else spare  # a sequence would follow a large one
+                break
     return found
 
 

@@ -35,6 +35,7 @@ class Table:
     references: list[Reference] = field(default_factory=list)
     unique_keys: list[tuple[str, ...]] = field(default_factory=list)  # but the flow's own key
     nullable: set[str] = field(default_factory=set)
+    generated: set[str] = field(default_factory=set)
     referring: set[str] = field(default_factory=set)  # the columns of its foreign keys
     referenced: set[str] = field(default_factory=set)  # the columns that other flows' rows, or its own, refer to
     ancestors: set[str] = field(default_factory=set)  # flows.  It is among them if it is part of a cycle
@@ -133,6 +134,7 @@ def _describe(
     found: list[tuple[tuple[str, ...], str, tuple[str, ...]]] = []
     if (definition := definitions[flow.name]) is not None:
         table.nullable = {column.name for column in definition.columns if column.nullable} - keys
+        table.generated = {column.name for column in definition.columns if column.generated}
         table.unique_keys = [each for each in (definition.primary_key, *definition.unique_keys) if set(each) - keys]
         for key in definition.foreign_keys:
             table.referring.update(key.columns)
