@@ -220,7 +220,9 @@ class RecordReader:
             return False
         if not link.deleted_since_creation:
             ours = {*link.written, EXISTS}
-            if self._flow.all_columns or self._flow.table_like:
+            if self._flow.table_like:  # the model's value may still be on its way
+                ours |= snapshot.keys() - link.known.keys() - set(self._flow.read_only)
+            elif self._flow.all_columns:
                 ours |= record.merged.values.keys() - link.known.keys()
             snapshot = {name: value for name, value in snapshot.items() if name in ours}
         return link.observe(self._route.rules, snapshot, arrival.version, arrival.time, own=True) is not None

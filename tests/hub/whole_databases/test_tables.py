@@ -6,6 +6,7 @@ from crdtsync.hub import state
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.tables.keeper import TableKeeper
+from crdtsync.hub.verification.verifier import Verifier
 from tests.hub.helpers import until
 from tests.hub.whole_databases.databases import ERRORS, has, status_of
 
@@ -73,6 +74,22 @@ def test_the_default_of_a_column_that_the_hub_has_not_seen_replaces_no_value(dat
         has(target, "SELECT size FROM item WHERE id = 3", [(7,)])
         target.run("UPDATE item SET name = 'later' WHERE id = 1")
         has(source, "SELECT name FROM item WHERE id = 1", [("later",)])
+    for each in (target, source):
+        has(each, "SELECT size FROM item WHERE id = 3", [(8,)])
+
+
+@pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgres", marks=long)])
+def test_the_default_of_a_new_column_replaces_no_value_that_is_still_unread(database, connect, kind):
+    source, target, running = filled(database, connect, ("sqlite", kind), ["--two-way"])
+    target.run("ALTER TABLE item ADD size int DEFAULT 7")
+    until(lambda: {row["state"] for row in verify(running.pipeline.state)} == {"verified"})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Verifier, "_is_ready", lambda *_: False)
+        # The triggers do not know the column yet, so only verification finds the 8.
+        source.run("BEGIN", "ALTER TABLE item ADD size int", "INSERT INTO item VALUES (3, 'c', 8)", "COMMIT")
+        has(target, "SELECT size FROM item WHERE id = 3", [(7,)])
+        target.run("UPDATE item SET name = 'later' WHERE id = 1")
+        until(lambda: running.node.map("item:1").value["name"] == "later")
     for each in (target, source):
         has(each, "SELECT size FROM item WHERE id = 3", [(8,)])
 
