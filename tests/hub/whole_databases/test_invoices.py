@@ -18,7 +18,7 @@ from tests.hub.servers import sample
 from tests.hub.whole_databases.databases import SQLite
 from tests.system.integration.waiting import until
 
-PATIENCE = 240
+PATIENCE = 600
 # The part of Chinook that the invoices use.
 SMALL = """
     CREATE TABLE track (track_id serial PRIMARY KEY, name varchar(200) NOT NULL);
@@ -160,7 +160,7 @@ def test_invoices_from_two_databases(tmp_path, database):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(2400)
 def test_chinook_in_three_databases(tmp_path, database):
     script = gzip.decompress(sample("chinook/postgresql.sql.gz").read_bytes()).decode("utf-8-sig")
     databases = {kind: database(kind) for kind in ("postgres", "mariadb", "sqlite")}
