@@ -107,7 +107,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
             store.rows.delete(state.CURSORS + name)
     current = {consumer_name(route) for route in outbound.values()}
     current |= {name for entity in pipeline.config.entities for name in merging.consumer_names(entity)}
-    for info in store.node.consumers(bucket=store.name):
+    for info in store.node.consumers(bucket=store.name, count=False):
         if info.name.startswith(("hub:", "hub-records:", "hub-links:")) and info.name not in current:
             store.node.delete_consumer(info.name, bucket=store.name)
     for name, _ in list(store.rows.items(state.BACKFILLS)):
