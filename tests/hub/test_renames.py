@@ -1,7 +1,9 @@
 """A change of key is a rename: what follows the record, and what happens if the new key is taken."""
 
 import base64
+import sqlite3
 import time
+from contextlib import closing
 
 import pytest
 
@@ -229,10 +231,11 @@ def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, syst
         if moved or writes[0].previous is None:
             return write(self, flow, writes)
         with running.pipeline.lock:  # so that the stream cannot store the gap yet
-            for (name,) in till.run("SELECT name FROM sqlite_master WHERE type = 'trigger'"):
-                till.run(f'DROP TRIGGER "{name}"')
-            till.run("UPDATE products SET id = 3 WHERE id = 1")
-            till.run("UPDATE products SET price = 5 WHERE id = 3")
+            triggers = till.run("SELECT name FROM sqlite_master WHERE type = 'trigger'")
+            drops = "".join(f'DROP TRIGGER "{name}";' for (name,) in triggers)
+            edits = "UPDATE products SET id = 3 WHERE id = 1; UPDATE products SET price = 5 WHERE id = 3"
+            with closing(sqlite3.connect(till.path, timeout=30)) as db:  # at once, or the hub renews its triggers
+                db.executescript(f"PRAGMA foreign_keys = ON; BEGIN IMMEDIATE; {drops} {edits}; COMMIT")
             moved.append(True)
         if not is_answered:
             raise Unavailable("The connection was lost.")
