@@ -41,6 +41,11 @@ class Failures:
                 yield letter["key"]
         self.may_be_cured = found or self._additions > 0
 
+    def lettered(self) -> list[str]:
+        """The keys of the records with a letter of any kind."""
+        letters = self._pipeline.state.rows.items(self._prefix) if self.any else ()
+        return [letter["key"] for _, letter in letters if letter["flow"] == self._flow.name]
+
     def note(self, work: Work, item: Item, result: Result, attempts: int) -> None:
         """Keep a record's dead letter in step with its last result."""
         if result.status == "rejected":

@@ -12,6 +12,7 @@
 | `tables`      | foreign keys and unique keys, and the order that follows from them           |
 | `first_copy`  | holds a table's first copy until its parents have had theirs                 |
 | `transaction` | writes a set of records, and repeats what another write has cured            |
+| `cascades`    | holds back a deletion whose cascade would reach rows that are to stay        |
 | `detours`     | the preliminary writes that break a cycle                                    |
 | `retries`     | when to try the dead letters that a later write can cure                     |
 """

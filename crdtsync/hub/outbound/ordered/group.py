@@ -89,7 +89,8 @@ class Group:
         # One read, so that flows which are paused together do not part.
         pauses = self._pipeline.state.rows.packed(state.PAUSED, [member.flow.name for member in candidates])
         held = self._held(candidates)
-        resting = held | {member for member, pause in zip(candidates, pauses, strict=True) if pause is not None}
+        paused = {member for member, pause in zip(candidates, pauses, strict=True) if pause is not None}
+        resting = held | paused
         self.active = [member for member in candidates if member not in resting]
         held |= self._waiting_for_parents(resting)
         self.active = [member for member in self.active if member not in held]
@@ -98,6 +99,7 @@ class Group:
         self._opened = set(self.active)
         for member in candidates:
             member.is_waiting = member in held
+            member.was_left_out |= member in paused
         for member in self.active:
             member.open(self.committed)
 
@@ -158,7 +160,7 @@ class Group:
     def _transaction(self, dues: Dues, attempts: Mapping[str, Counter[str]] | None = None) -> Transaction:
         counted = attempts or defaultdict(Counter)
         parts = [Part(member, due.rewinder, counted[member.flow.name]) for member, due in dues.items()]
-        return Transaction(self._read_tables(), parts)
+        return Transaction(self._read_tables(), parts, self._system)
 
     def _begin(self, dues: Dues, piece: Piece) -> Transaction:
         """Read the records while the lock still holds them as they were when they were found due."""

@@ -6,14 +6,15 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.links.edit import fields_of
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Cursor
 from crdtsync.hub.outbound.backlog import Backlog
@@ -22,7 +23,7 @@ from crdtsync.hub.outbound.one_way import OneWay, RowSource
 from crdtsync.hub.outbound.ordered.first_copy import FirstCopy
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.window import Share
-from crdtsync.hub.pages import Item
+from crdtsync.hub.pages import Invalid, Item
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_published
@@ -62,6 +63,7 @@ class Member(Delivery):
         self.first_copy = FirstCopy(pipeline, route)
         self.is_apart = False
         self.is_waiting = False
+        self.was_left_out = False  # since it has last delivered all that was due: it was paused, or set apart
         self.cursor: Cursor | None = None  # while it takes part in windows
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in source.workers
@@ -152,7 +154,7 @@ class Member(Delivery):
         if self._mover is not None and self._mover.freed:
             self._mover.delivered()
         if due.is_all and not self._moving:
-            self.delivered_until = asked
+            self.delivered_until, self.was_left_out = asked, False
         elif due.share is not None and due.share.pages and not self._moving:
             self.delivered_until = max(self.delivered_until, min(due.share.pages[-1].committed, asked))
         self.first_copy.note(self.delivered_until)
@@ -208,6 +210,18 @@ class Member(Delivery):
             items = self.plan(keys, rows, force=force)
             self._pipeline.in_flight[self.route.link_prefix] = [*planned, *items]
         return items
+
+    def known_rows(self, keys: Sequence[str]) -> list[Write]:
+        """Those of the records that a two-way flow's table has, as it has them."""
+        mapper, rows = self.route.mapper, []
+        with self._pipeline.work() as work:
+            records = work.records(self.flow.entity, list(keys)) if self.route.two_way else []
+            links = {record.key: work.link(record, self.route.link_prefix) for record in records}
+            known = {key: fields_of(link.known | link.pending) for key, link in links.items() if link.exists}
+        for key, values in known.items():
+            with suppress(Invalid):
+                rows.append(Write(key, mapper.key_data(key), mapper.shape(mapper.select(values)), {}))
+        return rows
 
     def keep_rate(self, count: int) -> None:
         self._writer.keep_rate(count)

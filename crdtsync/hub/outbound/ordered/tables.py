@@ -21,6 +21,7 @@ class Reference:
     parent: str  # a flow
     referenced: tuple[str, ...]
     nullable: tuple[str, ...]  # of its columns
+    cascades: bool  # the deletion of a parent deletes or changes the row
 
     def target(self, write: Write) -> dict[str, Any] | None:
         """The referenced columns of the row that a write refers to, if any."""
@@ -39,6 +40,7 @@ class Table:
     referring: set[str] = field(default_factory=set)  # the columns of its foreign keys
     referenced: set[str] = field(default_factory=set)  # the columns that other flows' rows, or its own, refer to
     ancestors: set[str] = field(default_factory=set)  # flows.  It is among them if it is part of a cycle
+    cascades: list[tuple[str, Reference]] = field(default_factory=list)  # that its deletions set off, with their flows
 
 
 class Tables:
@@ -51,6 +53,8 @@ class Tables:
             table.ancestors = self._reachable(name, lambda _: True)
             for reference in table.references:
                 self._tables[reference.parent].referenced.update(reference.referenced)
+                if reference.cascades:
+                    self._tables[reference.parent].cascades.append((name, reference))
         # Parents first.  Within a cycle, the references that cannot be NULL decide.
         self.order = sorted(self._tables, key=self._rank)
 
@@ -94,10 +98,10 @@ class Tables:
             return items
         parents: list[list[int]] = [[] for _ in items]
         for reference in references:
-            places = {_texts(item.write, reference.referenced): place for place, item in enumerate(items)}
+            places = {texts_of(item.write, reference.referenced): place for place, item in enumerate(items)}
             places.pop(None, None)
             for place, item in enumerate(items):
-                if (parent := places.get(_texts(item.write, reference.columns))) is not None:
+                if (parent := places.get(texts_of(item.write, reference.columns))) is not None:
                     parents[place].append(parent)
         return [items[place] for place in _depth_first(parents)]
 
@@ -107,7 +111,7 @@ def _values(write: Write, columns: Iterable[str]) -> list[Any] | None:
     return None if any(value is None for value in values) else values
 
 
-def _texts(write: Write, columns: Iterable[str]) -> tuple[str, ...] | None:
+def texts_of(write: Write, columns: Iterable[str]) -> tuple[str, ...] | None:
     """A key's values are text, whatever the type of the columns that refer to it."""
     values = _values(write, columns)
     return None if values is None else tuple(map(str, values))
@@ -132,12 +136,15 @@ def _describe(
 ) -> Table:
     table, keys = Table(), set(map(column_of, flow.key_paths))
     found: list[tuple[tuple[str, ...], str, tuple[str, ...]]] = []
+    cascading: set[tuple[str, ...]] = set()
     if (definition := definitions[flow.name]) is not None:
         table.nullable = {column.name for column in definition.columns if column.nullable} - keys
         table.generated = {column.name for column in definition.columns if column.generated}
         table.unique_keys = [each for each in (definition.primary_key, *definition.unique_keys) if set(each) - keys]
         for key in definition.foreign_keys:
             table.referring.update(key.columns)
+            if key.on_delete not in ("NO ACTION", "RESTRICT"):
+                cascading.add(key.columns)
             parents = [name for name, other in definitions.items() if other and other.name == key.table]
             found += [(key.columns, parent, key.referenced) for parent in parents]
     for name, entity in flow.foreign_keys.items():
@@ -147,5 +154,5 @@ def _describe(
         found += [((column,), other.name, (column_of(other.key_paths[0]),)) for other in targets]
     for columns, parent, referenced in dict.fromkeys(found):
         nullable = tuple(name for name in columns if name in table.nullable)
-        table.references.append(Reference(columns, parent, referenced, nullable))
+        table.references.append(Reference(columns, parent, referenced, nullable, columns in cascading))
     return table

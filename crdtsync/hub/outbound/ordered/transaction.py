@@ -1,7 +1,7 @@
 """Writes the records of several flows in one transaction of the target.
 
 1. Rows are created and updated, parents first.  If one is refused, the rows that it refers to are added.
-2. Rows are deleted, children first.
+2. Rows are deleted, children first, unless their cascade would reach too far; see `cascades.py`.
 3. What was refused is repeated for as long as that helps.
 4. Rows that are still in each other's way take a detour; see `detours.py`.  If the real write of one fails after all,
    the transaction starts again without that detour.
@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable
 from crdtsync.hub.outbound.one_way import RowSource
 from crdtsync.hub.outbound.ordered import detours
+from crdtsync.hub.outbound.ordered.cascades import Cascades
 from crdtsync.hub.outbound.ordered.member import Member
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.tables import Tables
@@ -64,9 +65,9 @@ class Part:
 
 
 class Transaction:
-    def __init__(self, tables: Tables, parts: Iterable[Part]) -> None:
-        """There is a part for each flow that may be written now."""
-        self._tables = tables
+    def __init__(self, tables: Tables, parts: Iterable[Part], system: Sequence[Member]) -> None:
+        """There is a part for each flow that may be written now.  `system` has all flows into the database."""
+        self._tables, self._cascades = tables, Cascades(tables, system)
         by_flow = {part.member.flow.name: part for part in parts}
         self.parts = {flow: by_flow[flow] for flow in tables.order if flow in by_flow}
         self._written = 0  # items
@@ -213,7 +214,10 @@ class Transaction:
                 self._send(part, [item for item in part.items if item.write.key in rejected] if rejected else [])
 
     def _send(self, part: Part, items: list[Item]) -> None:
-        size = part.member.size
+        size, so_far = part.member.size, {flow: each.results for flow, each in self.parts.items()}
+        if held := self._cascades.held(part.member.flow.name, items, so_far):
+            part.results |= held
+            items = [item for item in items if item.write.key not in held]
         for start in range(0, len(items), size):
             batch = items[start : start + size]
             if part.detoured:

@@ -133,5 +133,5 @@ class _SharedWriter:
         if self._blamed[error.flow] < FAILURES_MAX and time.monotonic() < self._turn_began + SLOW_SECONDS:
             return min(delay, BLAMED_PAUSE_MAX)
         del self._blamed[error.flow]
-        member.is_apart = True
+        member.is_apart = member.was_left_out = True
         return 0
