@@ -94,7 +94,8 @@ class Writer:
         if write.deleted or any(str(old) == key for name, old in (write.previous or {}).items() if name == column):
             return Result()  # no row has such a key, as when the parent's rename has given the row its new one
         parent = f"{self._references[column]}:{key}"
-        reason = f"{column} refers to {parent}, which {self._flow.system} does not have. It has to get there first."
+        advice = "If it was deleted, or has another id now, change the reference."
+        reason = f"{column} refers to {parent}, which {self._flow.system} does not have yet. {advice}"
         return Result("rejected", reason, curable=True) if write.previous is None else Result("retry", reason)
 
     def _translated(self, write: Write, id: int | None = None) -> Write:

@@ -1,8 +1,8 @@
 """Two databases have each given a generated key to a new row, before either had the other's.
 
 If the rows differ, that is a conflict of the kind `creation` about the whole record.  The record keeps the values that
-it has, and no database is updated.  The conflict ends when a person chooses a row, or when one of the rows is deleted
-or gets another key.  Such a deletion is not passed on, since it is not about the other row.
+it has, and no database is updated.  The conflict ends when a person chooses a row, when the rows become equal, or when
+one of them is deleted or gets another key.  Such a deletion is not passed on, since it is not about the other row.
 
 Rows that a backfill has found in both databases are one record.  Other sources, such as a payment's webhook, use a
 key to name a record that exists, so their rows only edit it.
@@ -11,11 +11,12 @@ key to name a record that exists, so their rows only edit it.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import combinations
 from typing import Any, NamedTuple
 
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.edit import EXISTS, NEVER, Edit, fields_of
+from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, Edit, fields_of
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.merge.conflicts import Conflicts
@@ -68,6 +69,9 @@ class Creations:
             return None
         rows = [each for each in creators if self._has_its_own_row(record, each)]
         if len(rows) > 1:
+            if is_open and not _differ(rows):
+                self._conflicts.close(record, WHOLE_RECORD, "lapsed", None, reason="The rows have become equal.")
+                return _values(rows[0])
             if is_open or self._collide(work, record, rows):
                 self._open(record, rows)
             return None
@@ -106,7 +110,7 @@ class Creations:
         mark = record.merged.conflicts.get(WHOLE_RECORD)
         if mark is not None and mark.since is not None and later.edit.time <= mark.since:
             return False
-        if not any(each.route.two_way for each in rows) or not any(self._is_new(work, record, each) for each in rows):
+        if not any(each.route.two_way for each in rows) or not _has_new_row(work, record, rows):
             return False
         if not any(has_generated_key(work.state, each.route.flow) for each in rows):
             return False
@@ -114,18 +118,11 @@ class Creations:
             return False
         if not record.inserted and (_has_received(later, earlier.edit.time) or _has_received(earlier, later.edit.time)):
             return False
-        if any(_differ(one, other) for one in rows for other in rows):
+        if _differ(rows):
             return True
         record.merged.conflicts[WHOLE_RECORD] = ConflictMark("", "", later.edit.time)  # so that it is not asked again
         record.merged_changed = True
         return False
-
-    def _is_new(self, work: Work, record: Record, creator: Creator) -> bool:
-        """Whether the row was inserted while the hub followed its table.  An update can show an old row first."""
-        if creator.name in record.inserted:
-            return True
-        finished = work.state.rows.get(state.BACKFILLS + creator.route.flow.name, {}).get("finished")
-        return creator.route.flow.backfill and finished is not None and bool(creator.edit.time > finished)
 
     def _was_deleted_unseen(self, work: Work, record: Record, row: Creator, creators: list[Creator]) -> bool:
         """Whether the last deletion is that of another row, which had the key at the same time."""
@@ -160,6 +157,22 @@ def _may_choose_keys(work: Work, route: Route) -> bool:
     return has_generated_key(work.state, route.flow) or (route.two_way and route.exact and route.flow.creates)
 
 
+def _has_new_row(work: Work, record: Record, rows: list[Creator]) -> bool:
+    """Whether one of the rows was inserted while the hub followed all of their tables.
+
+    An update can show an old row first, and a database that joins later can have a copy of any earlier row.
+    """
+    if any(each.name in record.inserted for each in rows):
+        return True
+    backfills = {each.name: work.state.rows.get(state.BACKFILLS + each.route.flow.name, {}) for each in rows}
+    joined = max((backfills[each.name].get("started", 0) for each in rows if each.edit.time <= INITIAL), default=0)
+    for each in rows:
+        finished = backfills[each.name].get("finished")
+        if each.route.flow.backfill and finished is not None and each.edit.time > max(finished, joined):
+            return True
+    return False
+
+
 def _is_supplement(creator: Creator, rows: list[Creator]) -> bool:
     """Whether a table that is only read has just some of the fields.  In SQLite, any integer key looks generated."""
     return not creator.route.two_way and any(_values(creator).keys() < _values(each).keys() for each in rows)
@@ -175,9 +188,9 @@ def _values(creator: Creator) -> dict[str, Any]:
     return {name: value for name, value in fields_of(creator.link.known).items() if name not in ledgers}
 
 
-def _differ(one: Creator, other: Creator) -> bool:
-    theirs = _values(other)
-    return not all(same(theirs.get(name, value), value) for name, value in _values(one).items())
+def _differ(rows: list[Creator]) -> bool:
+    pairs = combinations(map(_values, rows), 2)
+    return not all(same(one[name], other[name]) for one, other in pairs for name in one.keys() & other.keys())
 
 
 def _heading(creator: Creator) -> str:

@@ -118,6 +118,30 @@ def test_equal_new_rows_are_one_record_whichever_types_the_databases_have(hub, o
     assert conflicts(running) == []
 
 
+@pytest.mark.long
+def test_a_database_that_joins_with_an_old_copy_of_a_row_has_the_same_record(hub, office, till):
+    running = ready(hub(hub_file(office.create(), entity="")))
+    office.add("Ada L")
+    until(lambda: "customers:1" in running.node)
+    running.stop()
+    till.create().add("Ada")
+    running = ready(hub(hub_file(office, till, entity="")))
+    until_names([office, till], "Ada L")
+    assert conflicts(running) == []
+
+
+@pytest.mark.long
+def test_the_conflict_ends_when_the_rows_become_equal(hub, office, till):
+    running = collided(hub, office, till)
+    till("UPDATE customers SET name = 'Ben' WHERE id = 2")
+    until(lambda: not conflicts(running))
+    till("UPDATE customers SET name = 'Benno' WHERE id = 2")
+    until_names([office, till], "Ada", "Benno")
+    office("DELETE FROM customers WHERE id = 2")
+    until_names([office, till], "Ada")
+    assert conflicts(running) == []
+
+
 def test_a_message_about_a_new_row_updates_it(hub, office, systems):
     running = ready(hub(hub_file(office.create(), entity="") + system("crm") + flow("crm", "in", entity="customers")))
     office.add("Ada")
