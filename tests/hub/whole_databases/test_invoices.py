@@ -1,7 +1,6 @@
 """Two commands connect three databases.  Invoices are written in all of them while the hub is killed many times."""
 
 import gzip
-import itertools
 import json
 import random
 import signal
@@ -62,13 +61,13 @@ class Till:
         self.name, self.database, self.random = name, database, random.Random(name)
         self.tracks = database.run("SELECT track_id, name FROM track")
         self.invoices, self.lines = 0, Counter()
+        self.shoppers = threading.Semaphore(0)  # so that the backlog is bounded on a slow machine
 
     def sell_until(self, stop):
         with self.database.cursor() as cursor:
-            for number in itertools.count():
-                self.sell(cursor, f"{self.name}-{number}")
-                if stop.wait(0.3):
-                    return
+            while not stop.wait(0.2):
+                if self.shoppers.acquire(blocking=False):
+                    self.sell(cursor, f"{self.name}-{self.invoices}")
 
     def sell(self, cursor, label):
         def insert(table, **values):
@@ -100,10 +99,16 @@ def await_rows(databases, sizes, lines, process):
         assert (found - lines, lines - found) == ({}, {}), name
 
 
-def await_delivery(till):
+def send_shoppers(tills):
+    for till in tills:
+        till.shoppers.release(10)
+
+
+def await_delivery(till, tills):
     """Wait until the hub writes an invoice to a till's database."""
     query = f"SELECT count(*) FROM invoice WHERE billing_address NOT LIKE '{till.name}-%'"
     before = till.database.run(query)
+    send_shoppers(tills)
     until(lambda: time.sleep(0.05) or till.database.run(query) != before, PATIENCE)
 
 
@@ -125,8 +130,9 @@ def sell_through_kills(folder, databases, kills):
                         tills = [Till(name, database) for name, database in databases.items()]
                         selling = [pool.submit(till.sell_until, stop) for till in tills]
                     if round % 4 != 3:  # which is killed while it starts
-                        await_delivery(moments.choice(tills))
+                        await_delivery(moments.choice(tills), tills)
                     time.sleep(moments.uniform(0, 1))
+                    send_shoppers(tills)
                     assert process.end(signal.SIGKILL) == -signal.SIGKILL, process.stderr
                     logs.append(process.stderr)
         finally:
