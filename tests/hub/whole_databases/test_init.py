@@ -67,6 +67,23 @@ def test_two_ways_get_local_ids_and_follow_them_through_other_keys(database, tmp
     }
 
 
+def test_a_table_keeps_its_ids_if_a_column_names_it_without_a_foreign_key(database, tmp_path):
+    source, target = database("sqlite", "main"), database("sqlite")
+    source.run(
+        "CREATE TABLE wp_posts (ID INTEGER PRIMARY KEY, stripe_user_id TEXT)",
+        "CREATE TABLE categories (id INTEGER PRIMARY KEY)",
+        "CREATE TABLE pages (id INTEGER PRIMARY KEY, parent_id INT)",
+        "CREATE TABLE users (user_id INTEGER PRIMARY KEY)",
+        "CREATE TABLE notes (id INTEGER PRIMARY KEY, note_post_ID INT, CategoryId INT, object_id INT, paid INT,"
+        " user_id INT REFERENCES users)",
+    )
+    done = init(tmp_path, source, target, options=["--two-way"])
+    entities = crdtsync.hub.load(tmp_path / "hub.toml").entities
+    assert [name for name, each in entities.items() if each.ids == "local"] == ["notes", "users"]
+    assert "wp_posts keeps shared ids" in done.err and "foreign key: notes.note_post_ID." in done.err
+    assert "copied as numbers: notes.object_id." in done.err
+
+
 def test_a_target_that_cannot_take_a_table_gets_none_that_holds_its_ids(database, tmp_path):
     source, target = database("sqlite", "main"), database("sqlite")
     source.run(

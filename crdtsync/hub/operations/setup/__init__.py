@@ -1,11 +1,12 @@
 """`crdtsync hub init --from`: writes a hub file from the catalogue of a database.  Nothing is changed in a database.
 
-| module      | job                                                               |
-|-------------|-------------------------------------------------------------------|
-| `addresses` | turns the URLs into systems, and keeps their passwords apart      |
-| `entities`  | chooses the tables, and makes an entity of each                   |
-| `targets`   | finds or names the table of each entity in a target               |
-| `names`     | makes names that fit                                              |
-| `text`      | the TOML of the file                                              |
-| `draft`     | runs these steps, and says what a person should know              |
+| module       | job                                                               |
+|--------------|-------------------------------------------------------------------|
+| `addresses`  | turns the URLs into systems, and keeps their passwords apart      |
+| `entities`   | chooses the tables, and makes an entity of each                   |
+| `undeclared` | finds the columns that hold ids without a foreign key             |
+| `targets`    | finds or names the table of each entity in a target               |
+| `names`      | makes names that fit                                              |
+| `text`       | the TOML of the file                                              |
+| `draft`      | runs these steps, and says what a person should know              |
 """

@@ -20,6 +20,7 @@ from crdtsync.hub.operations.setup.addresses import Address, addresses
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.targets import Target, target_of
 from crdtsync.hub.operations.setup.text import hub_text, systems_text
+from crdtsync.hub.operations.setup.undeclared import undeclared_references
 from crdtsync.hub.operations.starter import refuse_to_replace
 
 
@@ -66,6 +67,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     verb = "kept in step with" if request.two_way else "copied to"
     summary = f"Tables of {source.name} that are {verb} {', '.join(each.name for each in everything[1:])}"
     notes = [f"{summary}: {len(subjects)}.", *notes, *_loose_ends(subjects)]
+    notes += _about_undeclared_references(subjects) if request.two_way else ()
     notes += [note for target in targets for note in _about_target(target, two_way=request.two_way)]
     return Outcome(notes, {name: value for each in everything for name, value in each.environment.items()})
 
@@ -91,6 +93,22 @@ def _loose_ends(subjects: list[Subject]) -> Iterator[str]:
     for table in (subject.table for subject in subjects):
         for parent in dict.fromkeys(key.table for key in table.foreign_keys if key.table not in names):
             yield f"{table.name} refers to {parent}, which is left out. The values are copied without the foreign key."
+
+
+def _about_undeclared_references(subjects: list[Subject]) -> Iterator[str]:
+    found = list(undeclared_references([subject.table for subject in subjects]))
+    for parent in dict.fromkeys(parent for each in found for parent in each.parents):
+        columns = ", ".join(f"{each.table}.{each.column}" for each in found if parent in each.parents)
+        yield (
+            f"{parent} keeps shared ids, since these columns seem to refer to it without a foreign key: {columns}. "
+            'To create its rows in several databases at once, give it ids = "local" and list them in `foreign_keys`.'
+        )
+    unknown = ", ".join(f"{each.table}.{each.column}" for each in found if not each.parents)
+    if unknown and any(subject.has_local_ids for subject in subjects):
+        yield (
+            f"These columns have no foreign key, so they are copied as numbers: {unknown}. If one refers to an entity "
+            'with ids = "local", list it in `foreign_keys` or remove that line, or it will name the wrong rows.'
+        )
 
 
 def _about_target(target: Target, *, two_way: bool) -> Iterator[str]:

@@ -10,6 +10,7 @@ from fnmatch import fnmatchcase
 from crdtsync.hub.catalogue import Catalogue, Column, TableDefinition
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, plain_name
+from crdtsync.hub.operations.setup.undeclared import undeclared_references
 
 NO_KEY_KINDS = {"bytes": "binary data", "boolean": "true or false", "json": "JSON or an array"}
 
@@ -70,11 +71,12 @@ def obstacle(table: TableDefinition) -> str:
 def subjects(tables: Sequence[TableDefinition], *, two_way: bool) -> list[Subject]:
     """Of tables without an obstacle."""
     names, found = Names(NAME_LENGTH_MAX), {}
+    named_by_number = {parent for each in undeclared_references(tables) for parent in each.parents}
     for table in tables:
         subject = found[table.name] = Subject(names.take(plain_name(table.name, "table")), table, _key_of(table))
         (first, *others), referring = _columns(table, subject.key), (key.columns for key in table.foreign_keys)
         is_numbered = first.generated and not others and not any(first.name in columns for columns in referring)
-        subject.has_local_ids = two_way and is_numbered
+        subject.has_local_ids = two_way and is_numbered and table.name not in named_by_number
     for subject in found.values():
         parents = {column.name: _parent(subject, column.name, found, set()) for column in subject.table.columns}
         subject.foreign_keys = {name: parent.name for name, parent in parents.items() if parent is not None}
