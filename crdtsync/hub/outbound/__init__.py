@@ -4,6 +4,7 @@
 |--------------|---------------------------------------------------------------------------|
 | `delivery`   | the thread of one flow, which runs each batch through the three stages    |
 | `ordered`    | the same for a database, whose flows are written together                 |
+| `changes`    | the same for a flow that gets every change, in order                      |
 | `backlog`    | which records are due                                                     |
 | `one_way`    | plans and confirms for a system that is only written to: whole records    |
 | `two_way`    | plans and confirms for a system that is also read: the fields that differ |

@@ -17,7 +17,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
-from crdtsync.hub.outbound.change_delivery import ChangeDelivery
+from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
 from crdtsync.hub.pipeline import Pipeline, Standing

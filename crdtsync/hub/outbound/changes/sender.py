@@ -10,9 +10,9 @@ from contextlib import nullcontext
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.outbound.change_items import ChangeItems
-from crdtsync.hub.outbound.change_progress import Refusal
-from crdtsync.hub.outbound.change_reader import Step
+from crdtsync.hub.outbound.changes.items import ChangeItems
+from crdtsync.hub.outbound.changes.progress import Refusal
+from crdtsync.hub.outbound.changes.reader import Step
 from crdtsync.hub.outbound.delivery import OUTCOMES, spans_of
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.weights import LARGE_BYTES_MAX

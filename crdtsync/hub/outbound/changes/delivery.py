@@ -1,16 +1,7 @@
-"""Delivers a flow with `deliver = "changes"`: each change of the change log, in order.
+"""The thread of a flow that delivers changes.
 
 A batch has at most one change of each record, and the next batch waits until all of it is sent or a dead letter.  The
 cursor is stored after each.  So neither a retry nor a restart sends a record's change after a later one.
-
-| module            | job                                                     |
-|-------------------|---------------------------------------------------------|
-| `change_pages`    | walks through the log                                   |
-| `change_images`   | rebuilds the whole record before and after a change     |
-| `change_reader`   | turns the log's entries into steps                      |
-| `change_items`    | turns a step into a write                               |
-| `change_sender`   | sends a batch until each step has an outcome            |
-| `change_progress` | stores the cursor and the dead letters                  |
 """
 
 from __future__ import annotations
@@ -26,10 +17,10 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.change_log import ends_prefix
 from crdtsync.hub.logs.change_starts import ERASURES
-from crdtsync.hub.outbound.change_pages import PageMissing
-from crdtsync.hub.outbound.change_progress import Progress, Refusal
-from crdtsync.hub.outbound.change_reader import ChangeReader, Entry, Step
-from crdtsync.hub.outbound.change_sender import Batch, Sender
+from crdtsync.hub.outbound.changes.pages import PageMissing
+from crdtsync.hub.outbound.changes.progress import Progress, Refusal
+from crdtsync.hub.outbound.changes.reader import ChangeReader, Entry, Step
+from crdtsync.hub.outbound.changes.sender import Batch, Sender
 from crdtsync.hub.outbound.delivery import LINGER, Interrupted
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import VERSION_STEP

@@ -20,8 +20,8 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.logs import change_starts, cursors, dead_letters
 from crdtsync.hub.logs.change_starts import Start
 from crdtsync.hub.logs.cursors import Cursor, Position
-from crdtsync.hub.outbound.change_pages import Positions
-from crdtsync.hub.outbound.change_reader import Step
+from crdtsync.hub.outbound.changes.pages import Positions
+from crdtsync.hub.outbound.changes.reader import Step
 from crdtsync.hub.pipeline import Pipeline
 
 log = logging.getLogger("crdtsync.hub")

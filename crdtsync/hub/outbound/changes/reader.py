@@ -10,8 +10,8 @@ from msgspec import Struct
 
 from crdtsync.hub.logs.change_log import Change, ChangeLog, SegmentEnd, change_id
 from crdtsync.hub.logs.cursors import Position
-from crdtsync.hub.outbound.change_images import Images, Lookahead, Values
-from crdtsync.hub.outbound.change_pages import START, Positions, Stretch, Walk
+from crdtsync.hub.outbound.changes.images import Images, Lookahead, Values
+from crdtsync.hub.outbound.changes.pages import START, Positions, Stretch, Walk
 from crdtsync.hub.records.merged import VERSION_STEP
 from crdtsync.hub.state import State
 

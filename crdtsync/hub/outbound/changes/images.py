@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from crdtsync.hub import state
 from crdtsync.hub.logs.change_log import Change, ChangeLog
-from crdtsync.hub.outbound.change_pages import Positions, Walk
+from crdtsync.hub.outbound.changes.pages import Positions, Walk
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.state import State

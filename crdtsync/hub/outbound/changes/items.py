@@ -8,8 +8,8 @@ from crdtsync.hub import expressions, state
 from crdtsync.hub.connector import Transition, Write
 from crdtsync.hub.json_null import as_none
 from crdtsync.hub.mapping.mapper import Mapper
-from crdtsync.hub.outbound.change_images import Values
-from crdtsync.hub.outbound.change_reader import Step
+from crdtsync.hub.outbound.changes.images import Values
+from crdtsync.hub.outbound.changes.reader import Step
 from crdtsync.hub.pages import Invalid, Item
 
 
