@@ -260,3 +260,19 @@ def test_the_loose_values_of_sqlite_get_columns_that_hold_them(database, connect
         "SELECT a, b, c, d::text, e, f, parent FROM loose",
         [("many", "longer", 1700000000, "1234.56", 5, "", 99)],
     )
+
+
+@long
+def test_a_key_with_a_time_zone_names_one_row_in_a_table_without_zones(database, connect):
+    source, target = database("postgres"), database("mariadb")
+    source.run(
+        "CREATE TABLE event (id int, at timestamptz, n int, PRIMARY KEY (id, at))",
+        "INSERT INTO event VALUES (1, '2020-01-01 10:00:00.5+02', 0), (2, '2020-01-01 10:00+00', 0)",
+    )
+    running = connect(source, target, options=["--two-way"])
+    has(target, "SELECT id, n FROM event ORDER BY id", [(1, 0), (2, 0)])
+    target.run("INSERT INTO event VALUES (3, '2021-01-01 10:00', 0)", "UPDATE event SET n = 1")
+    has(source, "SELECT id, n FROM event ORDER BY id", [(1, 1), (2, 1), (3, 1)])
+    source.run("DELETE FROM event WHERE id = 2", "UPDATE event SET n = 2")
+    has(target, "SELECT id, n FROM event ORDER BY id", [(1, 2), (3, 2)])
+    until(lambda: {(row["state"], row["records"]) for row in verify(running.pipeline.state)} == {("verified", 2)})
