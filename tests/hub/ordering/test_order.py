@@ -215,7 +215,7 @@ def test_a_flow_waits_while_a_related_one_has_to_read_first(source, database, hu
     for each in source, target:
         each.run(ORDERS.format("") + "; CREATE TABLE notes (id integer PRIMARY KEY, note text)")
     running = hub(hub_file(source, target, tables, two_way=True))
-    until(lambda: len(list(running.pipeline.state.rows.items(first_copy.COPIED))) == 6)
+    until(lambda: sum(bool(done) for _, done in running.pipeline.state.rows.items(first_copy.COPIED)) == 6)
     may_write = Source.may_write
     monkeypatch.setattr(Source, "may_write", lambda self, flow: flow.name != "copy.orders" and may_write(self, flow))
     until(lambda: running.workers()["out/copy.lines"]["state"] == "waiting")
@@ -250,3 +250,20 @@ def test_a_sequence_does_not_follow_the_spare_key_of_a_swap(source, database, hu
     source.run("UPDATE items SET id = 7 WHERE id = 2")
     await_equal(source, target, ["items"])
     assert target.rows("INSERT INTO items (name) VALUES ('c') RETURNING id") == [(8,)]
+
+
+@pytest.mark.long
+def test_a_flow_that_has_run_before_the_upgrade_waits_for_no_first_copy(source, database, hub):
+    target = database("sqlite")
+    for each in source, target:
+        each.run(ORDERS.format(""))
+    source.run("INSERT INTO orders VALUES (1, 'new'); INSERT INTO lines VALUES (1, 1, 1)")
+    running = hub(hub_file(source, target, TABLES))
+    store, notes = running.pipeline.state, [f"{first_copy.COPIED}copy.{table}" for table in TABLES]
+    until(lambda: all(map(store.rows.get, notes)))
+    actions.pause(store, "copy.orders")
+    running.stop()
+    store.rows.delete_all(notes)  # which version 0.2.0 does not write
+    hub(hub_file(source, target, TABLES))
+    source.run("INSERT INTO lines VALUES (2, 1, 1)")
+    await_equal(source, target, TABLES)

@@ -12,16 +12,21 @@ from contextlib import closing
 from crdtsync.hub import state
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.outbound.backlog import has_position
 from crdtsync.hub.outbound.ordered.tables import Tables
 from crdtsync.hub.pipeline import Pipeline
 
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
+BEGUN = ""  # in its place until then
 
 
 class FirstCopy:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         self._pipeline, self._rows, self._route = pipeline, pipeline.state.rows, route
-        self.is_done = self._rows.get(COPIED + route.flow.name) == route.fingerprint
+        if (stored := self._rows.get(COPIED + route.flow.name)) is None:  # it is new, or version 0.2.0 has run it
+            stored = route.fingerprint if has_position(pipeline.state, route) else BEGUN
+            self._rows.put(COPIED + route.flow.name, stored)
+        self.is_done = stored == route.fingerprint
         self._unread = [] if self.is_done else [each for each in pipeline.routes.values() if self._is_scanned(each)]
         self._read_at = 0.0  # when the last of those backfills was seen to be complete
 
