@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub.catalogue import Column, ForeignKey, TableDefinition
+from crdtsync.hub.connectors.mysql.dialect import MySQLDialect
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database as PostgresDatabase
 from crdtsync.hub.connectors.postgres.settings import Settings
@@ -130,3 +131,11 @@ def test_a_column_is_added_once_and_may_be_null(postgres, postgres_dsn, sqlite):
         assert [(c.name, c.size, c.scale, c.nullable) for c in catalogue.table("t").columns[1:]] == [
             ("price", 30, 2, True)
         ]
+
+
+@pytest.mark.long
+def test_a_time_stamp_stays_null_with_the_defaults_of_an_older_mariadb(database):
+    columns = (Column("id", "integer"), Column("at", "datetime", "timestamp", has_zone=True, dialect="mysql"))
+    statements = MySQLDialect(is_mariadb=True).create_tables([TableDefinition("item", columns, ("id",))])
+    insert, select = "INSERT INTO item VALUES (1, NULL)", "SELECT at FROM item"
+    assert database("mariadb").run("SET explicit_defaults_for_timestamp = 0", *statements, insert, select) == [(None,)]

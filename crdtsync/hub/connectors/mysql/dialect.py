@@ -45,6 +45,8 @@ class MySQLDialect(ddl.Dialect):
     def _column(self, column: Column, table: TableDefinition) -> str:
         """MySQL takes a default in parentheses for an expression, which is all that a long text may have."""
         text = super()._column(replace(column, default=""), table)
+        if column.nullable and column.dialect == self.name and column.declared.startswith("timestamp"):
+            text += " NULL"  # or MariaDB before 10.10 stores the present time in place of a null
         if not column.default or self._is_numbered(column, table):
             return text
         if column.default == "CURRENT_TIMESTAMP":
