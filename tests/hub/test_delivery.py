@@ -118,6 +118,16 @@ def test_a_two_way_write_that_is_refused_is_not_repeated(hub, systems):
     until(lambda: shop.get("K", "x") == 3 and not rows(running, state.DEAD_LETTERS))
 
 
+def test_the_dead_letter_of_a_refused_creation_goes_with_its_record(hub, systems):
+    systems["erp"].answer = lambda write: Result("rejected", "no")
+    running = ready(hub("[entities.item]" + system("erp") + flow("erp", "both")))
+    running.node.map("item:K")["x"] = 2
+    until(lambda: rows(running, state.DEAD_LETTERS))
+    running.node.delete("item:K")
+    until(lambda: not rows(running, state.DEAD_LETTERS))
+    assert systems["erp"].calls.count(("write", 1)) == 1
+
+
 def test_the_batch_tier_waits_for_its_schedule(hub, systems):
     text = "[entities.item]" + system("out") + system("now") + flow("now", "out")
     text += flow("out", "out", 'tier = "batch"\nevery = "1h"')

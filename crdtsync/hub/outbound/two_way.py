@@ -50,6 +50,8 @@ class TwoWay:
                 link = work.link(record, self._route.link_prefix)
                 if intent := self._consider(plan, record, link, force, earlier):
                     wanted.append((record, link, intent))
+                elif link.refused and not (record.merged.exists or link.exists):
+                    self._forget_refusal(work, record, link)
             for record, link, intent in () if plan.refs or plan.catch_up else wanted:
                 if item := self._item(record, link, intent):
                     plan.items.append(item)
@@ -57,6 +59,12 @@ class TwoWay:
             self._guard_creations(work, plan.items)
             self._pipeline.in_flight[self._route.link_prefix] = plan.items
         return plan
+
+    def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
+        """The record is deleted and the system lacks it, so no later write would remove its dead letter."""
+        link.refused = {}
+        self._store_link(record, [])
+        self.failures.remove(work, record.key)
 
     def _spell(self, work: Work, items: list[Item]) -> None:
         """Address rows as the system spells their keys, and note the creations, from which spellings are learned."""
