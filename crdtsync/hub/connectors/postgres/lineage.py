@@ -2,7 +2,8 @@
 
 Another system identifier or database is a restore.  A new timeline says where it left the old one.  A snapshot of the
 disk keeps both, and its log may have grown past the stored position since.  But it brings the slot back too, and the
-slot then shows other transactions before that position than the hub has read.
+slot then shows other transactions before that position than the hub has read.  A backup without the slot
+lacks the hub's last witness.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
 from crdtsync.hub.connectors.postgres.pgoutput import BEGIN
 from crdtsync.hub.connectors.postgres.position import Commit, Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.postgres.witness import is_forgotten
 from crdtsync.hub.connectors.sql import quote
 
 CHECKPOINT_BYTES = 256  # more than a checkpoint's record and a page's header
@@ -84,7 +86,8 @@ class Lineage:
             return Resumption(stored, slot_gap)
         if slot_gap is None:
             return self._by_replay(position)
-        return Resumption(0, WENT_BACK if stored > self._end or self._started_before(stored) else slot_gap, True)
+        went_back = stored > self._end or is_forgotten(self._db, position.witness, stored)
+        return Resumption(0, WENT_BACK if went_back or self._started_before(stored) else slot_gap, True)
 
     def _slot_gap(self, stored: int) -> Gap | None:
         """The hub confirms only what it has stored, so a slot that is ahead of that has skipped changes."""
@@ -96,6 +99,8 @@ class Lineage:
     def _on_another_timeline(self, position: Position, before: Server) -> Resumption:
         is_ancestor = before.timeline in self._endings and self._start_of(before.timeline) == before.branched
         left_at = self._endings[before.timeline] if is_ancestor else 0
+        if is_forgotten(self._db, position.witness, left_at):  # it was restored first, and has changed timelines since
+            return Resumption(0, WENT_BACK, True)
         if left_at >= position.read_until:
             gap = Gap("A standby has been promoted. It had all changes that the hub has read.")
         else:

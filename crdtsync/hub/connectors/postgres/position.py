@@ -28,6 +28,13 @@ class Commit(Struct, array_like=True, frozen=True):
     microseconds: int  # since 2000, by the server's clock
 
 
+class Witness(Struct, array_like=True, frozen=True):
+    """See `witness.py`."""
+
+    xid: int  # with its epoch
+    lsn: int  # after its abort
+
+
 class Position(Struct):
     """Release 0.2.0 stored only the first two fields."""
 
@@ -41,6 +48,7 @@ class Position(Struct):
     publication: int = 0  # its OID
     shapes: bytes = b""  # see `shapes`.  Packed once, because every page stores its position
     blocked: dict[str, GapKind] = {}  # by flow, the gap to report once it can be read again
+    witness: Witness | None = None  # from about the time of the last change that was read
 
     @staticmethod
     def load(stored: Any, lsn_offset: int) -> Position:
@@ -53,7 +61,7 @@ class Position(Struct):
 
     def dump(self) -> dict[str, Any]:
         stored: dict[str, Any] = msgspec.structs.asdict(self)
-        for name in ("server", "last"):
+        for name in ("server", "last", "witness"):
             stored[name] = stored[name] and list(msgspec.structs.astuple(stored[name]))
         return stored
 

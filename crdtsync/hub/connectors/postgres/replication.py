@@ -26,6 +26,7 @@ from crdtsync.hub.connectors.postgres.progress import Progress
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import lsn_of
 from crdtsync.hub.connectors.postgres.watch import Watch
+from crdtsync.hub.connectors.postgres.witness import new_witness
 from crdtsync.hub.connectors.sql import quote
 
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
@@ -46,6 +47,7 @@ class Replication:
         self.watch, self.progress = Watch(db, publication, self.position), Progress(db)
         self.cursor: Any = None
         self.confirmed = 0
+        self._needs_witness = False  # changes were read after the last one
         self._without_loss: Gap | None = None  # a restore after which the slot has every later change
         gaps = self._resume(is_first=not stored)
         self.decoder = Decoder(publication.slot, self.position.offset, db.parser)
@@ -69,6 +71,8 @@ class Replication:
         lsn = max(self.publication.open_slot(), resumption.lsn)
         if resumption.parted:
             position.offset = max(position.offset, position.lsn + OFFSET_MARGIN - lsn)
+        if resumption.gap or position.witness is None:
+            position.witness = new_witness(self.db)
         if resumption.gap or before is None or not position.tables.keys() <= resources:  # tables are read in full
             position.read_until = self.db.lsn()
         if resumption.gap or position.last is None:
@@ -118,12 +122,14 @@ class Replication:
     def _look(self) -> bool:
         """Collect the gaps that the catalog shows.  Returns whether the hub has anything else to store."""
         watch, position = self.watch, self.position
-        before = (watch.blocked, position.shapes, position.tables)
+        before = (watch.blocked, position.shapes, position.tables, position.witness)
+        if self._needs_witness:
+            position.witness, self._needs_witness = new_witness(self.db), False
         self.progress.look()
         self.decoder.gaps += watch.look(thoroughly=bool(self.decoder.gaps))
         if watch.sources is not self.decoder.sources:
             self._use_sources()
-        return before != (watch.blocked, position.shapes, position.tables)
+        return before != (watch.blocked, position.shapes, position.tables, position.witness)
 
     def _start(self) -> None:
         self.cursor = self.db.connect(LogicalReplicationConnection).cursor()
@@ -186,6 +192,7 @@ class Replication:
         events, moved, gaps = decoder.events, decoder.moved, list({repr(gap): gap for gap in decoder.gaps}.values())
         decoder.events, decoder.moved, decoder.gaps = [], [], []
         if events:
+            self._needs_witness = True
             position.read_until = max(position.read_until, lsn_of(events[-1].version, position.offset) + 1)
         for piece in complete(self.db, decoder.sources, events, moved):
             backlog = Backlog(max(self.progress.end - position.server_lsn, 1), "bytes")

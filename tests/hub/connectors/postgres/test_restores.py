@@ -1,7 +1,7 @@
 """The PostgreSQL stream tells restarts, failovers and restores apart, and its versions keep rising through all."""
 
 import subprocess
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
@@ -214,6 +214,30 @@ def test_a_base_backup_without_the_slot_is_a_restore(own):
     before = insert(primary, stream, "UNDONE")
     with database_of(backup) as restored:
         restored.run(NOISE.format(5000))
+        stream = restored.stream(stream.position)
+        assert kinds(stream) == ["restored"]
+        assert_goes_on(restored, stream, before.version)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commits", [0, 20])
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_base_backup_is_a_restore_after_a_checkpoint_or_a_failover(own, fails_over, commits):
+    server, primary = own
+    stream = primary.stream()
+    backup = server.backup(standby=False)
+    primary.run("SELECT pg_current_xact_id()")
+    before, witness = insert(primary, stream, "UNDONE"), stream.position["witness"]
+    stream.until(lambda _: stream.position["witness"] != witness)
+    idle_past_noise(primary, stream)
+    with ExitStack() as stack:
+        restored = stack.enter_context(database_of(backup))
+        for _ in range(commits):
+            restored.run("SELECT pg_current_xact_id()")
+        restored.run(f"{NOISE.format(5000)}; SELECT pg_switch_wal(); CHECKPOINT")
+        if fails_over:
+            restored = stack.enter_context(database_of(backup.backup(standby=True)))
+            restored.run("SELECT pg_promote()")
         stream = restored.stream(stream.position)
         assert kinds(stream) == ["restored"]
         assert_goes_on(restored, stream, before.version)
