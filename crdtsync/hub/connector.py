@@ -97,6 +97,7 @@ class Gap:
     """Records may have changed without an event.  The hub verifies their flows at once, or reports that it cannot.
 
     `lost`: changes are missing from the log, as after a lost slot, a migration or a table that was replaced.
+    `failover`: the same, and another server has taken over, which may lack the hub's last writes.
     `emptied`: all rows were removed and a reload may follow, so the hub waits until the resource is quiet.
     `cascaded`: foreign keys have changed or deleted rows, which the log leaves out.  The deletions wait for nobody.
     `restored`: the system has gone back to an earlier state.  What that has reverted or removed waits for a person.
@@ -104,7 +105,7 @@ class Gap:
     """
 
     reason: str  # a sentence for operators, which says what has happened
-    kind: Literal["lost", "emptied", "cascaded", "restored"] = "lost"
+    kind: Literal["lost", "failover", "emptied", "cascaded", "restored"] = "lost"
     resource: str = ""  # empty: all of the system's
 
 

@@ -21,7 +21,7 @@ from crdtsync.hub.connector import Backlog, Connector, Event, Gap, Page, Range, 
 from crdtsync.hub.packed import PackedEvent
 
 STATUSES = ("ok", "retry", "rejected", "stale")
-GAP_KINDS = ("lost", "emptied", "cascaded", "restored")
+GAP_KINDS = ("lost", "failover", "emptied", "cascaded", "restored")
 STORABLE = "None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts"
 
 _NEEDS_NO_CHECK = (type(None), PackedEvent)  # as a result's event
@@ -191,7 +191,7 @@ def _gap_fault(gap: Any) -> str:
     if not (isinstance(gap.reason, str) and gap.reason):
         return "Gap has no text as its `reason`. Operators see it, so say what has happened."
     if gap.kind not in GAP_KINDS:
-        return 'Gap has a `kind` that is none of "lost", "emptied", "cascaded" and "restored".'
+        return 'Gap has a `kind` that is none of "lost", "failover", "emptied", "cascaded" and "restored".'
     if not isinstance(gap.resource, str):
         return _wrong("Gap.resource", gap.resource, 'a str, or "" for all')
     return ""

@@ -743,6 +743,21 @@ def test_an_edit_in_a_gap_is_not_overwritten_by_the_write_whose_echo_was_lost(st
     until(lambda: branch.get("01", "name") == erp.get("01", "name") == "Edited in the gap")
 
 
+@pytest.mark.parametrize(("kind", "stays"), [("lost", False), ("failover", True)])
+def test_a_row_of_the_hubs_that_is_gone_after_a_gap_was_deleted_unless_a_failover_lost_it(start, systems, kind, stays):
+    running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
+    erp.answer = without_echoes(erp)
+    branch.put("new", name="Desk")
+    until(lambda: erp.get("new"))
+    settle(running, systems)
+    erp.answer = lambda write: None
+    del erp.records["", "new"]
+    report_gap(erp, kind)
+    until(lambda: bool(erp.get("new")) == bool(branch.get("new")))
+    await_healthy(running)
+    assert bool(erp.get("new")) == bool(branch.get("new")) == bool(systems["cache"].get("new")) == stays
+
+
 @pytest.mark.parametrize("interruption", ["failure", "restart"])
 def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, systems, interruption, monkeypatch, request):
     monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 3600)

@@ -43,6 +43,8 @@ def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Sn
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap) -> bool:
     """Note the values of a snapshot that the hub has probably written.  Returns whether there are any."""
     link, merged = work.link(record, route.link_prefix), record.merged.values
+    if not snapshot[EXISTS]:
+        return _take_lost_creation(link, gap)
     written = link.written.keys() & merged.keys()
     unsure = {
         name: value
@@ -59,3 +61,12 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
     for name in ours:
         link.take_echo(name, unsure[name])
     return bool(ours)
+
+
+def _take_lost_creation(link: Link, gap: OpenGap) -> bool:
+    """A row that the hub has created is gone.  It was deleted, unless a failover may have lost the write."""
+    if not link.pending.get(EXISTS) or "failover" in gap.kinds:
+        return False
+    link.take_echo(EXISTS, True)
+    link.pending = {}
+    return True

@@ -17,7 +17,7 @@ from crdtsync.hub.spec import Flow
 log = logging.getLogger("crdtsync.hub")
 
 BRAKE_SECONDS = 60  # over which `explicit_deletes_max` counts
-FAILING_SECONDS_MAX = 60  # after a gap, for which writes wait for a verification that fails
+FAILING_SECONDS_MAX = 60  # for which writes wait for a stream that fails, or after a gap for a verification that does
 
 
 class Gaps:

@@ -12,6 +12,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.inbound.backfills import Backfills
+from crdtsync.hub.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.inbound.inbox import InboxReader
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.remapping import remap_links
@@ -68,6 +69,9 @@ class Source:
 
     def _may_have_unseen_gap(self, reader: Route) -> bool:
         """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
+        stream = self.workers.get("stream")
+        if stream is not None and stream.failures and time.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
+            return True
         interrupted = self._pipeline.unanswered_at.get(reader.link_prefix, 0)
         return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
 

@@ -15,7 +15,7 @@ from crdtsync.hub import state
 from crdtsync.hub.state import State
 
 # See `Gap`.  `held`: the hub has held deletions back.
-GapKind = Literal["lost", "emptied", "cascaded", "restored", "held"]
+GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
 
 
 class OpenGap(Struct):

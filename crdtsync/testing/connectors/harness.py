@@ -68,6 +68,7 @@ class Harness:
     def stop(self) -> None:
         self.probe.allow_writes(None)
         self.probe.answers_pass.set()
+        self.probe.pages_pass.set()
         if self._hub is not None:
             self._hub.stop()
 

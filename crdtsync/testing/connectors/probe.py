@@ -64,6 +64,8 @@ class Probe:
         self.loses_answer: Callable[[Sequence[Write]], bool] = lambda writes: False  # after the system has applied them
         self.answers_pass = threading.Event()  # while it is clear, `write` applies its batch but does not return
         self.answers_pass.set()
+        self.pages_pass = threading.Event()  # while it is clear, the hub gets no page, and nothing fails
+        self.pages_pass.set()
         self.write_is_held = False
         self._writes_allowed: int | None = None
         self._gate = threading.Condition()
@@ -117,6 +119,7 @@ class Probe:
             try:
                 for page in pages:
                     check_page(page, method)
+                    self.pages_pass.wait()
                     if not self.reading or self.loses_page(method, page):
                         raise Interrupted("The test drops a page before the hub has stored it.")
                     self.own_events += sum(bool(event.own) for event in page.events)

@@ -39,7 +39,7 @@ class TwoWayContract(Contract):
         if earlier == "echo":
             probe.answers_pass.clear()
         else:
-            probe.reading = False
+            probe.pages_pass.clear()
         probe.allow_writes(1)
         harness.wait_for(two_way.read, {"A": ("first", 1)}, "A change in the store did not reach the system.")
         if earlier == "echo":
@@ -47,7 +47,7 @@ class TwoWayContract(Contract):
             probe.answers_pass.set()
         harness.wait(lambda: probe.write_is_held or harness.items()["A"] != ("second", 1), "No write followed.")
         if earlier == "answer":
-            probe.reading = True
+            probe.pages_pass.set()
             _read_past_the_echoes(harness, two_way)
         with harness.connector(two_way) as connector:
             assert probe.own_events or not connector.marks_own_writes, (

@@ -39,7 +39,7 @@ def resume(db: Database, position: Position) -> list[Gap]:
         return [Gap("The server has removed a part of its binary log that the hub had not read.")]
     if not is_same_server:
         position.server, position.last = db.server.identity, None
-        return [Gap("Another server has taken over.")]
+        return [Gap("Another server has taken over.", "failover")]
     return []
 
 

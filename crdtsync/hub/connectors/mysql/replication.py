@@ -119,7 +119,7 @@ class Replication:
         yield Page(
             events,
             self._tally.position().dump(),
-            rescan=any(gap.kind in ("lost", "restored") for gap in gaps),
+            rescan=any(gap.kind in ("lost", "failover", "restored") for gap in gaps),
             gaps=_distinct(gaps),
             backlog=self._backlog(),
             blocked=self._watch.blocked,

@@ -102,7 +102,7 @@ class Lineage:
         if is_forgotten(self._db, position.witness, left_at):  # it was restored first, and has changed timelines since
             return Resumption(0, WENT_BACK, True)
         if left_at >= position.read_until:
-            gap = Gap("A standby has been promoted. It had all changes that the hub has read.")
+            gap = Gap("A standby has been promoted. It had all changes that the hub has read.", "failover")
         else:
             reason = (
                 "The server lacks changes that the hub has read, as after the promotion of a standby that lagged "

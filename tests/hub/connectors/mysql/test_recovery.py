@@ -93,7 +93,7 @@ def test_a_replica_takes_over(site_at, kind):
         late, (*_, lost) = read_and_stop(old, early.position, 3)
 
         stream, events = read_and_stop(new, early.position, 4)
-        assert stream.take_gaps() == [("lost", "")]
+        assert stream.take_gaps() == [("failover", "")]
         assert [event.data["id"] for event in events] == [2, 4]
         assert first.version < events[0].version == second.version
 

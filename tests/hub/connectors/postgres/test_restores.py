@@ -189,7 +189,7 @@ def test_a_snapshot_of_the_disk_is_a_restore_even_after_its_log_has_grown(own, u
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("lags", "kind"), [(False, "lost"), (True, "restored")])
+@pytest.mark.parametrize(("lags", "kind"), [(False, "failover"), (True, "restored")])
 def test_a_promoted_standby_is_a_restore_only_if_it_lagged(own, lags, kind):
     server, primary = own
     stream = primary.stream()
