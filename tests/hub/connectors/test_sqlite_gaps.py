@@ -137,7 +137,7 @@ def test_a_migration_is_a_gap_of_its_table(db, migration, running):
     position = next(stream).position
     db.run(MIGRATIONS[migration](db))
     stream = stream if running else db.connector().stream(position)
-    assert kinds(read_on(stream)[1]) == [("lost", "products")]
+    assert kinds(read_on(stream)[1]) == [("emptied", "products")]  # it has no rows
     insert(db, "A")
     events, gaps, _ = read_on(stream)
     assert keys(events) == ["A"] and not gaps
@@ -216,7 +216,7 @@ def test_a_flow_that_cannot_be_read_stops_no_other(db, harm, reason, cure):
     assert keys(page.events) == ["A"] and list(page.blocked) == ["brands"] and reason in page.blocked["brands"]
     db.run(cure)
     stream = db.connector(flow=OTHER_FLOW).stream(page.position)
-    assert next(stream).blocked == {} and kinds(read_on(stream)[1]) == [("lost", "brands")]
+    assert next(stream).blocked == {} and kinds(read_on(stream)[1]) == [("emptied", "brands")]
 
 
 def test_a_new_flow_is_no_gap_but_one_that_returns_is(db):
@@ -225,7 +225,7 @@ def test_a_new_flow_is_no_gap_but_one_that_returns_is(db):
     for flow in ("", OTHER_FLOW, "", OTHER_FLOW):
         _, gaps, position = read_on(db.connector(flow=flow).stream(position))
         found.append(kinds(gaps))
-    assert found == [[], [], [], [("lost", "brands")]]
+    assert found == [[], [], [], [("emptied", "brands")]]
 
 
 def install_as_released(db):

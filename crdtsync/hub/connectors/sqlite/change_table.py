@@ -82,9 +82,9 @@ class ChangeTable:
         at: float | None = self.db.one(f"SELECT at FROM {self.table} WHERE seq > ? ORDER BY seq LIMIT 1", seq)
         return at
 
-    def add_gap(self, reason: str, resource: str = "") -> None:
+    def add_gap(self, reason: str, resource: str = "", kind: Literal["lost", "emptied"] = "lost") -> None:
         insert = f"INSERT INTO {self.table} (op, at, layout) VALUES ('{GAP}', {NOW}, ?)"
-        self.db.execute(insert, (json.dumps([resource, reason]),))
+        self.db.execute(insert, (json.dumps([resource, reason, kind]),))
 
     def last_gap(self) -> int:
         return self.db.one(f"SELECT max(seq) FROM {self.table} WHERE op = '{GAP}'") or 0
@@ -174,5 +174,7 @@ def event_of(change: Row) -> Event:
 
 
 def gap_of(change: Row) -> Gap:
-    resource, reason = json.loads(change[4]) if change[4] else ("", "Changes were made while no trigger recorded them.")
-    return Gap(reason, "lost", resource)
+    if not change[4]:
+        return Gap("Changes were made while no trigger recorded them.")
+    resource, reason, kind = json.loads(change[4])
+    return Gap(reason, kind, resource)

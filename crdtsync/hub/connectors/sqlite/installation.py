@@ -87,7 +87,8 @@ class Installation:
             self._db.execute(statement)
         self._db.execute(f"CREATE VIEW {quote(self._view)} AS SELECT {literal(json.dumps(digests))} AS digests")
         for table, reason in reasons.items() if note_gaps else ():
-            self._changes.add_gap(reason, table)
+            has_rows = self._db.rows(f"SELECT 1 FROM {quote(table)} LIMIT 1")
+            self._changes.add_gap(reason, table, "lost" if has_rows else "emptied")  # a reload may follow
 
     def _missed(self, triggers: Triggers) -> str:
         """Why the table may have changed without a record of it, or an empty string."""
