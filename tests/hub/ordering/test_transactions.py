@@ -10,7 +10,7 @@ from crdtsync.hub.connectors.postgres import replication
 from crdtsync.hub.connectors.sqlite import database as sqlite_database
 from crdtsync.hub.logs import boundaries, cursors
 from crdtsync.hub.operations import actions
-from crdtsync.hub.outbound.ordered import finder, group, pieces, window
+from crdtsync.hub.outbound.ordered import finder, first_copy, group, pieces, window
 from crdtsync.hub.outbound.ordered.transaction import Transaction
 from tests.hub.helpers import ready, until
 from tests.hub.ordering.support import ORDERS, await_equal, contents, hub_file, letters, series
@@ -38,7 +38,7 @@ class Copy:
     def start(self, **options):
         self.running = ready(self._hub(hub_file(self.source, self.target, TABLES, **options)))
         self.store = self.running.pipeline.state
-        until(lambda: len(list(self.store.rows.items("~hub/copied/copy."))) == 2)
+        until(lambda: all(self.store.rows.get(f"{first_copy.COPIED}copy.{table}") for table in TABLES))
 
     def run(self, script):
         self.source.run(script)
