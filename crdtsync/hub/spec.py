@@ -17,6 +17,7 @@ POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manua
 LATER_KEYS = (
     *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
     *("deliver", "since", "when", "table_like", "all_columns"),
+    *("each", "document", "lines"),
 )
 
 Count = Annotated[int, Meta(ge=1)]
@@ -150,6 +151,9 @@ class Flow(Table):
     table_like: str = ""  # a system.  The hub creates the flow's table like the entity's there, and adds new columns
     all_columns: bool = False  # without a `map`: the columns of its table, whichever fields the entity lists
     foreign_keys: dict[str, str] = {}  # of the entity
+    each: str | list[str] = ""  # a list in the system's documents, whose elements are the records; or lists in lists
+    document: str = "id"  # with `each`: identifies a document that no flow reads whole
+    lines: str = ""  # of a shop's shipments: the entity whose records are their lines
 
     @property
     def inbound(self) -> bool:

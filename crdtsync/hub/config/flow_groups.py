@@ -1,4 +1,4 @@
-"""Expands a `[[flows]]` table whose `entity` is a list, or "*", into one table for each entity."""
+"""Expands a `[[flows]]` table with a list of systems, or with a list of entities or "*", into one table for each."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ ENTITY_DEFAULTS = ("resource", "key")  # keys of an entity that stand in for tho
 
 def expand_flows(config: HubConfig, tables: list[Any]) -> list[Any]:
     """Needs the entities of `config`, and renumbers the flows in its `lines`.  Mistakes are left to the reader."""
-    expanded = [(index, each) for index, table in enumerate(tables) for each in _members(config, table, tables)]
+    single = [(index, each) for index, table in enumerate(tables) for each in _for_each_system(table)]
+    tables = [table for _, table in single]
+    expanded = [(index, each) for index, table in single for each in _members(config, table, tables)]
     lines_of: dict[str | int, dict[tuple[str | int, ...], int]] = {}
     for keys in [keys for keys in config.lines if keys[0] == "flows" and len(keys) > 1]:
         lines_of.setdefault(keys[1], {})[keys[2:]] = config.lines.pop(keys)
@@ -21,6 +23,11 @@ def expand_flows(config: HubConfig, tables: list[Any]) -> list[Any]:
         config.lines |= {("flows", index, *keys): line for keys, line in lines_of.get(written_index, {}).items()}
         flows.append(_with_defaults(config, table, index))
     return flows
+
+
+def _for_each_system(table: Any) -> list[Any]:
+    systems = table.get("system") if isinstance(table, dict) else None
+    return [{**table, "system": name} for name in systems] if isinstance(systems, list) and systems else [table]
 
 
 def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:

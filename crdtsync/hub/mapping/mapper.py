@@ -196,6 +196,10 @@ class Mapper:
         except ValueError as error:
             raise Invalid(str(error)) from None
 
+    def write_record(self, key: str, values: dict[str, Any], record: Mapping[str, Any]) -> dict[str, Any] | None:
+        """`write`, for a record that is about to be sent."""
+        return self.write(values, record)
+
     @property
     def transforms_out(self) -> bool:
         return self._transform_out is not None

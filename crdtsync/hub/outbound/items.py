@@ -34,7 +34,7 @@ def item_for(mapper: Mapper, key: str, record: Published, values: Snapshot | Non
     try:
         write.key_data = mapper.key_data(key)
         if values is not None:
-            data = mapper.write(values, record.values)
+            data = mapper.write_record(key, values, record.values)
             if data is None:
                 return None
             write.data = data
