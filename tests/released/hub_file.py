@@ -24,6 +24,7 @@ HUB_TABLES = {
     "flows": spec.Flow,
     "flows.movements": spec.Movements,
 }
+LATER_MOVEMENT_KEYS = {"record", "returns", "location"}
 # A connector's defaults depend on the rest of the flow.
 FLOWS = {
     "in": {"direction": "in"},
@@ -67,7 +68,15 @@ def flow_defaults() -> Iterator[tuple[str, list[str]]]:
     for name in BUILT_IN:
         for case, flow in FLOWS.items():
             if defaults := connector_class(name).defaults({"system": "shop", "entity": "product", **flow}):
-                yield f"{name}: {case}", [f"{key}={_text(value)}" for key, value in defaults.items()]
+                yield f"{name}: {case}", [f"{key}={_text(each)}" for key in defaults for each in _forms(key, defaults)]
+
+
+def _forms(key: str, defaults: dict[str, Any]) -> list[Any]:
+    """A `movements` table is merged key by key, so one that has gained keys still has the defaults of 0.2.0."""
+    value = defaults[key]
+    if key == "movements" and value.keys() & LATER_MOVEMENT_KEYS:
+        return [value, {name: each for name, each in value.items() if name not in LATER_MOVEMENT_KEYS}]
+    return [value]
 
 
 def _text(value: Any) -> str:
