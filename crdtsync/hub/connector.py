@@ -343,6 +343,13 @@ class Connector:
         """
         raise NotImplementedError
 
+    def lag(self) -> float:
+        """Seconds that may pass before `poll` shows an order that has already changed a stock level.  Must not connect.
+
+        The hub waits this long before it acts on a level that it cannot explain.
+        """
+        return 0
+
     def stream(self, position: Any) -> Iterator[Page]:
         """Follow the changes of all inbound flows from a stored position, or None at the first start.
 

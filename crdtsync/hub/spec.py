@@ -93,7 +93,7 @@ class Field(Table):
     deadline: Seconds = Seconds(86_400)
 
 
-class Movements(Table):
+class Movements(Table, omit_defaults=True):
     """How a flow reads ledger movements from a document, such as an order.  All but two are JMESPath expressions."""
 
     field: str
@@ -103,6 +103,9 @@ class Movements(Table):
     amount: str = "amount"
     sign: Literal[1, -1] = 1
     at: str = ""  # evaluated on the document; empty: the time of the event
+    record: str = ""  # the system's aliases of the records that may hold a line's stock, most specific first
+    returns: str = ""  # a line's list of {amount, at}: units that went back into stock.  `amount` is net of them
+    location: str = ""  # the system's id or name of the place whose stock a line moves
 
 
 class Flow(Table):

@@ -203,7 +203,8 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
     if movements := flow.movements:
         if flow.direction != "in" or movements.field not in fields or fields[movements.field].merge != "ledger":
             yield (*keys, "movements"), '`movements` needs direction = "in" and a field with merge = "ledger".'
-        for path in filter(None, (movements.document, movements.lines, movements.id, movements.amount, movements.at)):
+        of_lines = (movements.document, movements.lines, movements.id, movements.amount, movements.at)
+        for path in filter(None, (*of_lines, movements.record, movements.returns, movements.location)):
             yield from _attempt((*keys, "movements"), expressions.getter, path)
 
 

@@ -191,7 +191,7 @@ class _Reader:
         connector = self.connectors[table["system"]]
         defaults = connector.defaults(table)
         if isinstance(table.get("movements"), dict):
-            table["movements"] = {**defaults.get("movements", {}), **table["movements"]}
+            table["movements"] = _movements(table, defaults)
             defaults = {"deletes": False, **defaults}  # archiving an order does not put its goods back
         if "map" in defaults and (fields := self.config.entities[table["entity"]].fields):
             defaults = {**defaults, "map": {field: path for field, path in defaults["map"].items() if field in fields}}
@@ -199,6 +199,17 @@ class _Reader:
         entity = self.config.entities[flow.entity]
         flow.options, flow.fields, flow.foreign_keys = options, entity.fields, entity.foreign_keys
         return flow
+
+
+def _movements(flow: dict[str, Any], defaults: dict[str, Any]) -> dict[str, Any]:
+    """A flow's `movements` over the connector's.  A default that explains a key which the file replaces is left out."""
+    given, usual = flow["movements"], dict(defaults.get("movements", {}))
+    replaced = {key for key in usual if given.get(key, usual[key]) != usual[key]}
+    if replaced & {"lines", "amount", "sign"}:
+        usual.pop("returns", None)
+    if replaced & {"lines", "id"} or flow.get("key", defaults.get("key")) != defaults.get("key"):
+        usual.pop("record", None)
+    return {**usual, **given}
 
 
 def _name_flows(flows: list[Flow]) -> None:

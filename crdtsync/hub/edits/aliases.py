@@ -29,10 +29,15 @@ def has_had(work: Work, route: Route, event: Event, key: str) -> bool:
 
 def keys_under(work: Work, route: Route, event: Event) -> list[str]:
     """The records that the system has under the event's first alias, except those that another row has taken over."""
+    return keys_with_alias(work, route, event.aliases[0], even_deleted=event.erase)
+
+
+def keys_with_alias(work: Work, route: Route, alias: str, *, even_deleted: bool = False) -> list[str]:
+    """Like `keys_under`, for any alias."""
     found, places = {}, Places(work, route)
-    for system_key, ref in (work.get(_row(route, event.aliases[0])) or {}).items():
+    for system_key, ref in (work.get(_row(route, alias)) or {}).items():
         for key in places.records_at(system_key):
             link = work.link(work.record(route.flow.entity, key), route.link_prefix)
-            if event.erase or (link.exists and (ref is None or link.ref in (None, ref))):
+            if even_deleted or (link.exists and (ref is None or link.ref in (None, ref))):
                 found[key] = True
     return list(found)

@@ -10,88 +10,51 @@ import logging
 import math
 import time
 from collections.abc import Sequence
-from typing import Any
+from typing import NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
-from crdtsync.hub import expressions, state
+from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Event
-from crdtsync.hub.expressions import MISSING
-from crdtsync.hub.links.edit import Time, Version
-from crdtsync.hub.mapping.values import converter, to_datetime
+from crdtsync.hub.edits.documents import Document, DocumentReader, Line, Return
+from crdtsync.hub.edits.line_records import LineRecords, is_deleted
+from crdtsync.hub.links.edit import Time
 from crdtsync.hub.pages import Arrival, Finding, Invalid, Reading
-from crdtsync.hub.records.departures import key_at, last_departure, present_key
-from crdtsync.hub.records.merged import is_parking_key
-from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.departures import last_departure, present_key
+from crdtsync.hub.records.posted import REREADS, Posted, PostedLine
 from crdtsync.hub.records.record import Record
-from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Post, Work
-from crdtsync.hub.spec import Field, Movements
+from crdtsync.hub.spec import Movements
+
+__all__ = ["MovementReader", "Posted"]
 
 log = logging.getLogger("crdtsync.hub")
 
 LONG_AGO = 1.0  # the time of a document without one that was there before the hub: any count includes it
-AMOUNT_MAX = 1 << 53
-_integer = converter(Field(merge="ledger"))
 
-Amounts = dict[tuple[str, str], int]  # by the key of the record and the id of the line
+Lines = dict[tuple[str, str], PostedLine]  # by the key of the record and the id of the line
 
 
-class Document(Struct):
-    """A document as an event has it."""
+class _Wanted(Struct):
+    """What a line of a document has to add to one record."""
 
-    id: str
-    time: Time  # of its movements
-    amounts: Amounts
-
-
-class PostedLine(Struct, array_like=True):
-    """A line that changes after a count starts a new revision, because the count has superseded its movement."""
-
-    key: str
-    id: str
-    amount: int
-    time: Time
-    revision: int = 0
-    amount_before: int = 0  # this revision
-    # Only where records have been renamed.
-    since: int = 0  # the version with which the last earlier record has left `key`
-    named: str = ""  # the key in the document, if that is another
-
-    def row(self) -> tuple[Any, ...]:
-        """A hub of format 1 refuses the last two fields."""
-        return astuple(self) if self.since or self.named else astuple(self)[:-2]
+    amount: int = 0
+    returns: list[Return] = []
 
 
-class Posted(Struct, array_like=True):
-    """What a document has posted.  It is stored as a list of these fields, so only append."""
-
-    version: Version
-    current: bool
-    changed_at: float  # retention goes by it
-    lines: list[PostedLine]
-
-    @classmethod
-    def of(cls, row: list[Any]) -> Posted:
-        version, current, changed_at, lines = row
-        return cls(version, current, changed_at, [PostedLine(*line) for line in lines])
-
-    def row(self) -> list[Any]:
-        return [self.version, self.current, self.changed_at, [line.row() for line in self.lines]]
+class _Revision(NamedTuple):
+    record: Record
+    line: PostedLine  # after it
+    difference: int
 
 
 class MovementReader:
     def __init__(self, route: Route, routes: Sequence[Route], spec: Movements, fold_after: float) -> None:
         """`routes` are those of all flows."""
-        same = [
-            each for each in routes if (each.flow.system, each.flow.entity) == (route.flow.system, route.flow.entity)
-        ]
-        self._products = [each for each in same if not each.flow.movements]  # how the system has the records
         self._route, self._flow, self._spec, self._fold_after = route, route.flow, spec, fold_after
-        paths = (spec.document, spec.lines or "@", spec.id, spec.amount, spec.at or "`null`")
-        self._document, self._lines, self._id, self._amount, self._at = map(expressions.getter, paths)
+        self._documents = DocumentReader(spec, route.mapper)
+        self._records = LineRecords(route, routes, [spec.field])
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Post what has changed.  Raises Invalid."""
@@ -101,7 +64,8 @@ class MovementReader:
         filtered = not event.deleted and not self._route.mapper.matches(event.data)
         undated = arrival.origin.baseline and flow.name in arrival.origin.filling and event.time is None
         try:
-            document = self._read(event, LONG_AGO if undated else arrival.time, empty=event.deleted or filtered)
+            when = LONG_AGO if undated else arrival.time
+            document = self._documents.read(event.data, when, empty=event.deleted or filtered)
         except Invalid:
             if filtered:
                 return reading.finding("filtered")
@@ -111,69 +75,61 @@ class MovementReader:
         if filtered and posted is None:
             return reading.finding("filtered")
         if flow.dry_run:
-            log.info("%s (dry run) would post %s", flow.name, document.amounts)
+            amounts = {(line.key, line.id): line.amount for line in document.lines if line.key or line.aliases}
+            log.info("%s (dry run) would post %s", flow.name, amounts)
             return reading.finding("dry_run")
         if posted is not None and (arrival.version, event.current) < (posted.version, posted.current):
+            if arrival.version == posted.version:
+                self._read_again_if_different(work, document, posted, arrival)
             return reading.finding("unchanged")
         records = self._post(work, row_key, document, posted, arrival)
         return reading.finding("applied" if records else "unchanged", records)
 
-    def _read(self, event: Event, when: float, *, empty: bool) -> Document:
-        """`when` dates a document that has no time of its own.  Raises Invalid."""
-        try:
-            id, at = self._document(event.data), self._at(event.data)
-            if id in (MISSING, None, ""):
-                raise ValueError(f"`{self._spec.document}`, which identifies it, is missing")
-            amounts = {} if empty else self._amounts(self._lines(event.data))
-            return Document(str(id), when if at in (MISSING, None, "") else to_datetime(at).timestamp(), amounts)
-        except (ValueError, TypeError) as error:
-            raise Invalid(f"The document's movements cannot be read: {error!s:.200}.") from None
-
-    def _amounts(self, lines: Any) -> Amounts:
-        spec, amounts = self._spec, Amounts()
-        if not isinstance(lines := [lines] if isinstance(lines, dict) else lines, list):
-            raise ValueError(f"`{spec.lines}` is not a list of lines")
-        for number, line in enumerate(lines, 1):
-            if not isinstance(line, dict):
-                raise ValueError(f"line {number} is not an object")
-            key, id, amount = self._route.mapper.key(line), self._id(line), self._amount(line)
-            if amount is MISSING or (amount := _integer(amount)) is None or abs(amount) > AMOUNT_MAX:
-                raise ValueError(f"line {number} has no usable `{spec.amount}`")
-            if key is None and not spec.lines:
-                raise ValueError(f"its key `{self._flow.key}` is missing")
-            if key is not None:  # a line without a product, such as a fee, moves no stock
-                place = (key, "" if id in (MISSING, None) else str(id))
-                amounts[place] = amounts.get(place, 0) + spec.sign * amount
-        return amounts
+    def _read_again_if_different(self, work: Work, document: Document, posted: Posted, arrival: Arrival) -> None:
+        """A webhook with the version that a poll has read may be older, or show an edit that has kept the version."""
+        flow, ref, lines = self._flow, arrival.event.ref, self._lines_of(work, posted)
+        wanted = self._wanted(work, document, lines, arrival.time)
+        if ref is not None and any(wanted.get(place, _Wanted()).amount != lines[place].amount for place in lines):
+            row_key = f"{REREADS}{flow.system}/{state.digest(flow.name, ref)}"
+            work.late[row_key] = [flow.name, ref, state.unique_id()]
 
     def _post(self, work: Work, row_key: str, document: Document, posted: Posted | None, arrival: Arrival) -> list[str]:
         """Returns the names of the records whose lines have changed."""
-        lines = {
-            (line.key, line.id): line
-            for each in (posted.lines if posted else ())
-            for line in [self._followed(work, each)]
-        }
-        amounts = self._by_present_key(work, document.amounts, lines, arrival.time if posted else document.time)
-        revised = []
-        for (key, id), line in list(lines.items()):
-            if (amount := amounts.get((key, id), 0)) != line.amount:
-                record = work.record(self._flow.entity, key)
-                lines[key, id] = self._revised(work, record, line, amount, arrival.time)
-                revised.append((record, lines[key, id], amount - line.amount))
-        for record, line, difference in revised:  # only now, since any line may be refused
-            if not _is_deleted(record):
-                id = state.digest(row_key, line.id, line.revision)[:24]
-                post = Post(record.name, self._spec.field, id, line.amount - line.amount_before, line.time)
-                work.posts.setdefault(row_key, []).append(post)
-                record.touch(())
-                record.caused_by(arrival, self._flow.system)
-                record.note_movement(self._spec.field, difference, line.time)
+        lines = self._lines_of(work, posted)
+        wanted = self._wanted(work, document, lines, arrival.time if posted else document.time)
+        revisions: list[_Revision] = []
+        for place, line in list(lines.items()):
+            goal = wanted.get(place, _Wanted())
+            if posted is None and goal.returns:
+                found = self._with_returns(work, line, goal, arrival.time)
+            else:
+                found = self._revisions(work, line, goal.amount, arrival.time)
+            lines[place] = found[-1].line if found else line
+            revisions += found
+        for revision in revisions:  # only now, since any line may be refused
+            if not is_deleted(revision.record):
+                self._book(work, row_key, revision, arrival)
         version, current = arrival.version, arrival.event.current
-        if posted is None or revised or (version, current) != (posted.version, posted.current):
+        if posted is None or revisions or (version, current) != (posted.version, posted.current):
             # Without `at`, only this row shows that a document is an old one, so it is kept for ever.
             changed_at = time.time() if self._spec.at else math.inf
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values())).row()
-        return list(dict.fromkeys(record.name for record, _, _ in revised))
+        return list(dict.fromkeys(revision.record.name for revision in revisions))
+
+    def _book(self, work: Work, row_key: str, revision: _Revision, arrival: Arrival) -> None:
+        record, line, difference = revision
+        id = state.digest(row_key, line.id, line.revision)[:24]
+        post = Post(record.name, self._spec.field, id, line.amount - line.amount_before, line.time)
+        work.posts.setdefault(row_key, []).append(post)
+        record.touch(())
+        record.caused_by(arrival, self._flow.system)
+        record.note_movement(self._spec.field, difference, line.time)
+
+    # -- from the document's lines to records
+
+    def _lines_of(self, work: Work, posted: Posted | None) -> Lines:
+        followed = (self._followed(work, line) for line in (posted.lines if posted else ()))
+        return {(line.key, line.id): line for line in followed}
 
     def _followed(self, work: Work, line: PostedLine) -> PostedLine:
         """A line under the key that its record has now."""
@@ -182,45 +138,95 @@ class MovementReader:
             return line
         return replace(line, key=key, since=last_departure(work, self._flow.entity, key), named=line.named or line.key)
 
-    def _by_present_key(
-        self, work: Work, named: Amounts, lines: dict[tuple[str, str], PostedLine], when: Time
-    ) -> Amounts:
+    def _wanted(self, work: Work, document: Document, lines: Lines, when: Time) -> dict[tuple[str, str], _Wanted]:
         """A document's amounts by the keys that their records have now.  New lines are added to `lines`."""
-        earlier, amounts = {(line.named or line.key, line.id): line.key for line in lines.values()}, Amounts()
-        for (name, id), amount in named.items():
-            key = earlier.get((name, id)) or self._record_named(work, name, when)
-            line = lines.get((key, id)) or PostedLine(
-                key, id, 0, when, since=last_departure(work, self._flow.entity, key)
+        earlier = {(line.named or line.key, line.id): line.key for line in lines.values()}
+        booked = _booked_keys(document, lines) if self._spec.record and lines else {}
+        wanted: dict[tuple[str, str], _Wanted] = {}
+        for line in document.lines:
+            key = self._booked_key(work, line, booked, lines, when) or self._records.holder(work, line)
+            named = ""
+            if key is None and line.key is not None:
+                key = earlier.get((line.key, line.id)) or self._records.named(work, line.key, when)
+                named = "" if key == line.key else line.key
+            if key is None:  # a line without a product, such as a fee, moves no stock
+                continue
+            known = lines.get((key, line.id))
+            since = last_departure(work, self._flow.entity, key) if known is None else known.since
+            lines[key, line.id] = replace(known or PostedLine(key, line.id, 0, when), since=since, named=named)
+            goal = wanted.setdefault((key, line.id), _Wanted())
+            goal.amount += line.amount
+            goal.returns += line.returns
+        return wanted
+
+    def _booked_key(self, work: Work, line: Line, booked: dict[str, str], lines: Lines, when: Time) -> str | None:
+        """The record of a line that has been booked, whichever key the document gives it now."""
+        key = booked.get(line.id)
+        if key is None or self._records.has_other_product(work, line, key):
+            return None
+        if is_deleted(work.record(self._flow.entity, key)):  # as after a change of key that could be no rename
+            successor = self._records.holder(work, line) or (line.key and self._records.named(work, line.key, when))
+            if successor and (successor, line.id) not in lines:
+                since = last_departure(work, self._flow.entity, successor)
+                lines[successor, line.id] = replace(lines.pop((key, line.id)), key=successor, since=since)
+                key = booked[line.id] = successor
+        return key
+
+    # -- from amounts to movements
+
+    def _revisions(self, work: Work, line: PostedLine, amount: int, when: float) -> list[_Revision]:
+        """None if the line has that amount already."""
+        if amount == line.amount:
+            return []
+        record = work.record(self._flow.entity, line.key)
+        if line.was_posted and line.time <= self._counted_at(work, record) < when:
+            return [_Revision(record, _next_revision(line, amount, when), amount - line.amount)]
+        if self._may_be_folded(work, record, line.time):
+            raise Invalid(
+                f"The movement of {record.name} is older than retention.movements, so it may have been counted "
+                "already. Check the stock, correct it with a count, and drop this dead letter."
             )
-            lines[key, id] = replace(line, named="" if name == key else name)
-            amounts[key, id] = amounts.get((key, id), 0) + amount
-        return amounts
+        return [_Revision(record, replace(line, amount=amount), amount - line.amount)]
 
-    def _record_named(self, work: Work, name: str, when: Time) -> str:
-        """The present key of the record that the system meant by a key at some time."""
-        for route in self._products:
-            name = Spellings(work, route).key_of(name)
-            if records := Places(work, route).get(name).records:
-                return records[-1]
-        return key_at(work, self._flow.entity, name, when)
+    def _with_returns(self, work: Work, line: PostedLine, goal: _Wanted, when: float) -> list[_Revision]:
+        """For a new document: the sale at its time and each return at its own, since a count may lie between them."""
+        record = work.record(self._flow.entity, line.key)
+        returns = [
+            each
+            for each in sorted(goal.returns)
+            if each.units and each.time > line.time and not self._may_be_folded(work, record, each.time)
+        ]
+        if not returns:
+            return self._revisions(work, line, goal.amount, when)
+        line = replace(line, amount=goal.amount - sum(each.units for each in returns))
+        revisions = [_Revision(record, line, line.amount)]
+        for each in returns:
+            line = _next_revision(line, line.amount + each.units, each.time)
+            revisions.append(_Revision(record, line, each.units))
+        return revisions
 
-    def _revised(self, work: Work, record: Record, line: PostedLine, amount: int, when: float) -> PostedLine:
-        was_posted = bool(line.amount or line.revision)
-        folded = line.time < time.time() - self._fold_after
-        if was_posted or folded:
-            counted = work.state.bucket.map(record.name).ledger(self._spec.field).counted_at
-            counted_at = counted.timestamp() if counted else 0
-            if was_posted and line.time <= counted_at < when:
-                return replace(line, amount=amount, time=when, revision=line.revision + 1, amount_before=line.amount)
-            if folded and max(record.merged.time_of(self._spec.field), LONG_AGO) < line.time <= counted_at:
-                raise Invalid(
-                    f"The movement of {record.name} is older than retention.movements, so it may have been counted "
-                    "already. Check the stock, correct it with a count, and drop this dead letter."
-                )
-        return replace(line, amount=amount)
+    def _may_be_folded(self, work: Work, record: Record, at: Time) -> bool:
+        """Whether a movement of this time may be part of the count that retention has made."""
+        if at >= time.time() - self._fold_after:
+            return False
+        return max(record.merged.time_of(self._spec.field), LONG_AGO) < at <= self._counted_at(work, record)
+
+    def _counted_at(self, work: Work, record: Record) -> float:
+        counted = work.state.bucket.map(record.name).ledger(self._spec.field).counted_at
+        return counted.timestamp() if counted else 0
 
 
-def _is_deleted(record: Record) -> bool:
-    if is_parking_key(record.key):
-        return record.merged.moved is None
-    return bool(record.merged.version) and not record.merged.exists
+def _next_revision(line: PostedLine, amount: int, when: float) -> PostedLine:
+    return replace(line, amount=amount, time=when, revision=line.revision + 1, amount_before=line.amount)
+
+
+def _booked_keys(document: Document, lines: Lines) -> dict[str, str]:
+    """By the id of a line, the key on which it is booked.  An id that stands for several products is left out."""
+    booked: dict[str, set[str]] = {}
+    named: dict[str, set[str | None]] = {}
+    for line in lines.values():
+        if line.id and line.amount:
+            booked.setdefault(line.id, set()).add(line.key)
+    for each in document.lines:
+        named.setdefault(each.id, set()).add(each.key)
+    return {id: keys.pop() for id, keys in booked.items() if len(keys) == 1 and len(named.get(id, ())) == 1}

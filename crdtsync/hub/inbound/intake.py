@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +21,7 @@ from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.pages import Arrival, Origin
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.posted import REREADS
 
 if TYPE_CHECKING:
     from crdtsync.hub.tracing.inbound import PageSpans
@@ -41,6 +42,7 @@ class Intake:
         ]
         self.gaps = Gaps(pipeline, self.routes, verified)
         self.filling: set[str] = set()  # see `Origin.filling`
+        self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
         self._mappings = [FlowMapping(route.mapper) for route in self.routes]
         all_routes = list(pipeline.routes.values())
         self._readers = {route.flow.name: reader_for(pipeline.config, route, all_routes) for route in self.routes}
@@ -80,10 +82,13 @@ class Intake:
                 findings = find_edits(readings, self._readers, work)
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
+                has_rereads = any(key.startswith(REREADS) for key in work.late)
                 work.late |= rows or {}
                 if traced:
                     traced.describe(summaries)
             self._reporter.log(origin, taken, summaries)
+        if has_rereads:
+            self.request_poll()
         self._reporter.measure(origin, taken, summaries, findings)
 
     def _start_spans(self, spans: ExitStack, origin: Origin, arrivals: list[Arrival]) -> PageSpans | None:

@@ -37,6 +37,7 @@ class Source:
         self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
         self._pages = PageReader(pipeline, system, self._intake, self._backfills, methods - {"scan"})
         self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval)
+        self._intake.request_poll = self._poller.request
         inbox = InboxReader(pipeline, system, self._intake, self._backfills, self._poller)
         self._preparing, self._ready = threading.Lock(), False
         self._started = time.time()

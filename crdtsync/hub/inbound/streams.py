@@ -14,6 +14,7 @@ from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.connector_faults import check_page
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.rereads import read_again
 from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
@@ -88,6 +89,8 @@ class PageReader:
         finally:
             if hasattr(pages, "close"):
                 pages.close()
+        if method == "poll":
+            read_again(self._pipeline, self._system, self._intake, worker.connector)
         worker.succeeded()
         self.unstarted.discard(method)
         return True

@@ -1,0 +1,98 @@
+"""Reads the lines of a document, such as an order, as a flow's `movements` describe them.  It needs no store."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+
+from crdtsync.hub import expressions
+from crdtsync.hub.expressions import MISSING
+from crdtsync.hub.links.edit import Time
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.values import converter, to_datetime
+from crdtsync.hub.pages import Invalid
+from crdtsync.hub.spec import Field, Movements
+
+AMOUNT_MAX = 1 << 53
+ABSENT = (MISSING, None, "")
+_integer = converter(Field(merge="ledger"))
+
+
+class Return(NamedTuple):
+    time: float
+    units: int  # that went back into stock
+
+
+class Line(Struct, gc=False):
+    key: str | None
+    id: str
+    amount: int  # what it adds to the stock, after all its returns
+    aliases: list[str]  # of the records that may hold its stock, most specific first
+    returns: list[Return]  # oldest first
+    location: str  # as the system names it
+
+
+class Document(Struct):
+    id: str
+    time: Time  # of its movements
+    lines: list[Line]
+
+
+class DocumentReader:
+    def __init__(self, spec: Movements, mapper: Mapper) -> None:
+        self._spec, self._mapper = spec, mapper
+        self._document, self._id, self._amount = map(expressions.getter, (spec.document, spec.id, spec.amount))
+        self._lines = expressions.getter(spec.lines) if spec.lines else lambda data: data
+        self._at, self._record, self._returns, self._location = (
+            expressions.getter(path) if path else lambda _: None
+            for path in (spec.at, spec.record, spec.returns, spec.location)
+        )
+
+    def read(self, data: dict[str, Any], when: float, *, empty: bool) -> Document:
+        """`when` dates a document that has no time of its own.  `empty` leaves out its lines.  Raises Invalid."""
+        try:
+            id, at = self._document(data), self._at(data)
+            if id in ABSENT:
+                raise ValueError(f"`{self._spec.document}`, which identifies it, is missing")
+            lines = [] if empty else self._read_lines(self._lines(data))
+            return Document(str(id), when if at in ABSENT else to_datetime(at).timestamp(), lines)
+        except (ValueError, TypeError) as error:
+            raise Invalid(f"The document's movements cannot be read: {error!s:.200}.") from None
+
+    def _read_lines(self, lines: Any) -> list[Line]:
+        if not isinstance(lines := [lines] if isinstance(lines, dict) else lines, list):
+            raise ValueError(f"`{self._spec.lines}` is not a list of lines")
+        return [self._read_line(number, line) for number, line in enumerate(lines, 1)]
+
+    def _read_line(self, number: int, line: Any) -> Line:
+        spec = self._spec
+        if not isinstance(line, dict):
+            raise ValueError(f"line {number} is not an object")
+        key, amount = self._mapper.key(line), _amount_of(self._amount(line))
+        if amount is None:
+            raise ValueError(f"line {number} has no usable `{spec.amount}`")
+        aliases = [str(alias) for alias in _list_of(self._record(line)) if alias not in ABSENT]
+        if key is None and not (spec.lines or aliases):
+            raise ValueError(f"its key `{self._mapper.flow.key}` is missing")
+        returns = sorted(self._read_return(number, each) for each in _list_of(self._returns(line)))
+        return Line(key, _text(self._id(line)), spec.sign * amount, aliases, returns, _text(self._location(line)))
+
+    def _read_return(self, number: int, entry: Any) -> Return:
+        units = _amount_of(entry.get("amount")) if isinstance(entry, dict) else None
+        if units is None or entry.get("at") in ABSENT:
+            raise ValueError(f"each of `{self._spec.returns}` in line {number} needs `amount` and `at`")
+        return Return(to_datetime(entry["at"]).timestamp(), units)
+
+
+def _amount_of(value: Any) -> int | None:
+    amount: int | None = None if value is MISSING else _integer(value)
+    return None if amount is None or abs(amount) > AMOUNT_MAX else amount
+
+
+def _list_of(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [] if value in ABSENT else [value]
+
+
+def _text(value: Any) -> str:
+    return "" if value in ABSENT else str(value)

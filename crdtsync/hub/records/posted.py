@@ -1,0 +1,52 @@
+"""What the hub remembers of a document, such as an order: the movements that its lines have posted."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from crdtsync.hub import state
+from crdtsync.hub.links.edit import Time, Version
+
+REREADS = state.ROOT + "rereads/"  # + system/digest: [flow, reference, request id] of a document to fetch again
+
+
+class PostedLine(Struct, array_like=True):
+    """A line that changes after a count starts a new revision, because the count has superseded its movement."""
+
+    key: str
+    id: str
+    amount: int
+    time: Time
+    revision: int = 0
+    amount_before: int = 0  # this revision
+    # Only where records have been renamed.
+    since: int = 0  # the version with which the last earlier record has left `key`
+    named: str = ""  # the key in the document, if that is another
+
+    @property
+    def was_posted(self) -> bool:
+        return bool(self.amount or self.revision)
+
+    def row(self) -> tuple[Any, ...]:
+        """A hub of format 1 refuses the last two fields."""
+        return astuple(self) if self.since or self.named else astuple(self)[:-2]
+
+
+class Posted(Struct, array_like=True):
+    """What a document has posted.  It is stored as a list of these fields, so only append."""
+
+    version: Version
+    current: bool
+    changed_at: float  # retention goes by it
+    lines: list[PostedLine]
+
+    @classmethod
+    def of(cls, row: list[Any]) -> Posted:
+        version, current, changed_at, lines = row
+        return cls(version, current, changed_at, [PostedLine(*line) for line in lines])
+
+    def row(self) -> list[Any]:
+        return [self.version, self.current, self.changed_at, [line.row() for line in self.lines]]
