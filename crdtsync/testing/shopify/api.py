@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
@@ -11,12 +12,33 @@ import graphql
 from graphql import DocumentNode, FragmentDefinitionNode, GraphQLError, GraphQLSchema, OperationType
 
 from crdtsync.testing.shopify import cost
-from crdtsync.testing.shopify.mutations import Mutations
-from crdtsync.testing.shopify.queries import PAGE_MAX, Node, Queries, listed, number, variant_node
+from crdtsync.testing.shopify.model import gid, number
+from crdtsync.testing.shopify.mutations.customers import CustomerMutations
+from crdtsync.testing.shopify.mutations.inventory import InventoryMutations
+from crdtsync.testing.shopify.mutations.metafields import MetafieldMutations
+from crdtsync.testing.shopify.mutations.orders import OrderMutations
+from crdtsync.testing.shopify.mutations.products import ProductMutations
+from crdtsync.testing.shopify.nodes import variant_node
+from crdtsync.testing.shopify.order_desk import OrderDesk
+from crdtsync.testing.shopify.paging import PAGE_MAX, Node, listed
+from crdtsync.testing.shopify.queries import Queries
 from crdtsync.testing.shopify.schema import subset
-from crdtsync.testing.shopify.shop import Shop, gid
 
-SCOPES = ("write_products", "write_inventory", "read_locations", "read_orders", "read_customers")
+SCOPES = (
+    *("write_products", "write_inventory", "read_locations", "write_orders", "read_returns", "write_customers"),
+    "write_merchant_managed_fulfillment_orders",
+)
+# The fields whose scopes the stand-in enforces.  A scope to write includes that to read.
+GUARDED = {
+    "fulfillmentOrders": "read_merchant_managed_fulfillment_orders",
+    "fulfillmentCreate": "write_merchant_managed_fulfillment_orders",
+    "returns": "read_returns",
+    "return": "read_returns",
+    "variant": "read_products",
+    "inventoryLevel": "read_inventory",
+    "orderCancel": "write_orders",
+    "customerCreate": "write_customers",
+}
 BULK_RESULTS_MAX = 5
 
 
@@ -31,6 +53,11 @@ def _parse(query: str, real: GraphQLSchema | None) -> DocumentNode:
     return document
 
 
+@lru_cache(maxsize=512)
+def _guarded_fields(query: str) -> list[str]:
+    return [name for name in GUARDED if re.search(rf"\b{name}\s*[({{]", query)]
+
+
 def _longest_list(value: Any) -> int:
     if isinstance(value, list):
         return max(len(value), *map(_longest_list, value), 0)
@@ -43,16 +70,23 @@ def _error(message: str, code: str) -> Node:
 
 class Api:
     def __init__(
-        self, shop: Shop, url: str, real: GraphQLSchema | None, rate: float, subscriptions: Callable[[], list[Node]]
+        self,
+        desk: OrderDesk,
+        url: str,
+        real: GraphQLSchema | None,
+        rate: float,
+        subscriptions: Callable[[], list[Node]],
     ) -> None:
-        self.shop, self.url, self.real, self.subscriptions = shop, url, real, subscriptions
+        shop = self.shop = desk.shop
+        self.desk, self.url, self.real, self.subscriptions = desk, url, real, subscriptions
         self.bucket = cost.Bucket(rate)
         self.scopes = list(SCOPES)
         self.throttled = 0  # requests refused for their cost
         self.bulk_results: dict[int, bytes] = {}
+        mutations = (ProductMutations, InventoryMutations, MetafieldMutations, CustomerMutations)
         self.root: Node = {
             name: getattr(owner, name)
-            for owner in (Queries(shop), Mutations(shop), self)
+            for owner in (Queries(shop), *(kind(shop) for kind in mutations), OrderMutations(desk), self)
             for kind in (subset().query_type, subset().mutation_type)
             for name in (kind.fields if kind else ())
             if hasattr(owner, name)
@@ -68,6 +102,9 @@ class Api:
             return _error("Send one operation", "BAD_REQUEST"), 0
         if _longest_list(variables) > PAGE_MAX:
             return _error(f"An input array has more than {PAGE_MAX} items", "MAX_INPUT_SIZE_EXCEEDED"), 0
+        for name in _guarded_fields(query):
+            if not {GUARDED[name], GUARDED[name].replace("read_", "write_")}.intersection(self.scopes):
+                return _error(f"Access denied for {name} field. Required access: {GUARDED[name]}", "ACCESS_DENIED"), 0
         fields = operation.selection_set.selections
         mutates = operation.operation is OperationType.MUTATION
         fragments = {node.name.value: node for node in document.definitions if isinstance(node, FragmentDefinitionNode)}
@@ -79,7 +116,9 @@ class Api:
         if not self.bucket.take(asked):
             self.throttled += 1
             return {**_error("Throttled", "THROTTLED"), "extensions": self.bucket.report(asked, None)}, 0
+        waiting = list(self.desk.jobs)  # a job ends after the request that follows its own
         result = graphql.execute_sync(subset(), document, self.root, variable_values=variables)
+        self.desk.run(waiting)
         writes = len(fields) if mutates and result.data and "bulkOperationRunQuery" not in result.data else 0
         spent = asked if mutates else min(asked, cost.actual(result.data))
         self.bucket.take(spent - asked)

@@ -1,163 +1,19 @@
-"""Resolvers of the stand-in's queries.  An object is a dict of fields; a field with arguments is a function."""
+"""Resolvers of the stand-in's queries."""
 
 from __future__ import annotations
 
 import json
-import re
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
-from datetime import UTC, datetime
-from functools import lru_cache
-from itertools import islice
+from collections.abc import Callable
 from typing import Any
 
 from graphql import GraphQLError
 
-from crdtsync.testing.shopify.shop import Customer, Line, Order, Product, Refund, Shop, Variant, gid
-
-Node = dict[str, Any]
-PAGE_MAX = 250
-TERM = re.compile(r"""(\w+):(>=|>|)(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|(\S+))""", re.DOTALL)
-
-
-def number(text: str) -> int:
-    """The number in a global id; 0 if it has none."""
-    digits = text.rpartition("/")[2]
-    return int(digits) if digits.isdecimal() else 0
-
-
-@lru_cache(maxsize=1024)
-def utc_time(seconds: int | None) -> str | None:
-    return None if seconds is None else datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
-class Search:
-    """A search string.  Terms with the same name are alternatives."""
-
-    def __init__(self, query: str | None, *supported: str) -> None:
-        self.terms: dict[str, list[str]] = {}
-        for name, comparison, double, single, bare in TERM.findall(query or ""):
-            if name + comparison not in supported:
-                raise GraphQLError(f"The stand-in cannot search for {name}:{comparison} here")
-            self.terms.setdefault(name + comparison, []).append(re.sub(r"\\(.)", r"\1", double) or single or bare)
-
-    def since(self, name: str) -> int:
-        return int(datetime.fromisoformat(self.terms[name][0]).timestamp()) if name in self.terms else 0
-
-    def last_id(self, after: str | None) -> int:
-        return max(int(self.terms.get("id>", ["0"])[0]), int(after or 0))
-
-
-def connection(rows: Iterable[tuple[Any, Any]], view: Callable[[Any], Node], first: int | None) -> Node:
-    """One page of (cursor, record) pairs."""
-    if first is None or not 0 < first <= PAGE_MAX:
-        raise GraphQLError(f"`first` must be between 1 and {PAGE_MAX}")
-    page = list(islice(rows, first + 1))
-    nodes = [view(record) for _, record in page[:first]]
-    info = {"hasNextPage": len(page) > first, "endCursor": json.dumps(page[len(nodes) - 1][0]) if page else None}
-    return {"nodes": nodes, "edges": lambda _: [{"node": node} for node in nodes], "pageInfo": info}
-
-
-def listed(records: Sequence[Any], view: Callable[[Any], Node]) -> Callable[..., Node]:
-    """The resolver of a connection over a list."""
-
-    def resolve(_: Any, first: int | None = None, after: str | None = None) -> Node:
-        return connection(islice(enumerate(records, 1), int(after or 0), None), view, first)
-
-    return resolve
-
-
-def product_node(product: Product) -> Node:
-    return {
-        "__typename": "Product",
-        "id": gid("Product", product.id),
-        "title": product.title,
-        "descriptionHtml": product.description,
-        "handle": product.handle,
-        "vendor": product.vendor,
-        "productType": product.product_type,
-        "status": product.status,
-        "tags": product.tags,
-        "updatedAt": utc_time(product.updated),
-        "variantsCount": {"count": len(product.variants)},
-        "variants": listed(product.variants, variant_node),
-    }
-
-
-def variant_node(variant: Variant) -> Node:
-    def level(_: Any, locationId: str) -> Node | None:
-        available = variant.levels.get(number(locationId))
-        quantities = [{"name": "available", "quantity": available}]
-        return None if available is None else {"updatedAt": utc_time(variant.level_updated), "quantities": quantities}
-
-    item = {"id": gid("InventoryItem", variant.item_id), "tracked": bool(variant.levels), "inventoryLevel": level}
-    return {
-        "__typename": "ProductVariant",
-        "id": gid("ProductVariant", variant.id),
-        "sku": variant.sku,
-        "title": variant.title,
-        "price": str(variant.price),
-        "compareAtPrice": None if variant.compare_at_price is None else str(variant.compare_at_price),
-        "barcode": variant.barcode,
-        "updatedAt": utc_time(variant.updated),
-        "inventoryQuantity": sum(variant.levels.values()),
-        "inventoryItem": item,
-        "product": product_node(variant.product),
-    }
-
-
-def _money_bag(amount: object) -> Node:
-    return {"shopMoney": {"amount": str(amount).removesuffix("0")}}  # "25.0", unlike the "25.00" of a webhook
-
-
-def _line_node(line: Line) -> Node:
-    return {
-        "id": gid("LineItem", line.id),
-        "sku": line.sku,
-        "title": line.title,
-        "quantity": line.quantity,
-        "currentQuantity": line.current,
-        "originalUnitPriceSet": _money_bag(line.price),
-    }
-
-
-def _refund_node(refund: Refund) -> Node:
-    def view(row: tuple[Line, int, str]) -> Node:
-        return {"lineItem": _line_node(row[0]), "quantity": row[1], "restockType": row[2]}
-
-    return {"__typename": "Refund", "id": gid("Refund", refund.id), "refundLineItems": listed(refund.lines, view)}
-
-
-def _order_node(order: Order) -> Node:
-    return {
-        "__typename": "Order",
-        "id": gid("Order", order.id),
-        "name": order.name,
-        "createdAt": utc_time(order.created),
-        "updatedAt": utc_time(order.updated),
-        "cancelledAt": utc_time(order.cancelled),
-        "test": False,
-        "email": order.customer.email if order.customer else None,
-        "customer": _customer_node(order.customer) if order.customer else None,
-        "tags": [],
-        "currencyCode": "USD",
-        "totalPriceSet": _money_bag(order.total),
-        "displayFinancialStatus": order.financial_status,
-        "lineItems": listed(order.lines, _line_node),
-        "refunds": [_refund_node(refund) for refund in order.refunds],
-    }
-
-
-def _customer_node(customer: Customer) -> Node:
-    return {
-        "__typename": "Customer",
-        "id": gid("Customer", customer.id),
-        "firstName": customer.first_name,
-        "lastName": customer.last_name,
-        "state": "ENABLED",
-        "updatedAt": utc_time(customer.updated),
-        "defaultEmailAddress": {"emailAddress": customer.email},
-    }
+from crdtsync.testing.shopify import nodes as views
+from crdtsync.testing.shopify.model import gid, number
+from crdtsync.testing.shopify.nodes import product_node, utc_time, variant_node
+from crdtsync.testing.shopify.paging import Node, Search, connection, listed
+from crdtsync.testing.shopify.shop import Shop
 
 
 class Queries:
@@ -168,10 +24,18 @@ class Queries:
         self.kinds: dict[str, tuple[Any, Callable[[Any], Node]]] = {
             "Product": (shop.products, product_node),
             "ProductVariant": (shop.variants, variant_node),
-            "Order": (shop.orders, _order_node),
-            "Refund": (shop.refunds, _refund_node),
-            "Customer": (shop.customers, _customer_node),
+            "Order": (shop.orders, views.order_node),
+            "FulfillmentOrder": (shop.fulfillment_orders, views.fulfillment_order_node),
+            "Fulfillment": (shop.fulfillments, views.fulfillment_node),
+            "Refund": (shop.refunds, views.refund_node),
+            "Return": (shop.returns, views.return_node),
+            "ReverseFulfillmentOrder": (shop.returns, views.reverse_order_node),
+            "OrderCancelJobResult": (shop.cancel_jobs, views.cancel_job_node),
+            "Customer": (shop.customers, views.customer_node),
         }
+
+    def node(self, _: Any, id: str) -> Node | None:
+        return self._node(id)
 
     def order(self, _: Any, id: str) -> Node | None:
         return self._node(id)
@@ -194,6 +58,19 @@ class Queries:
 
     def orders(self, _: Any, sortKey: str, **page: Any) -> Node:
         return self._records("Order", self.shop.order_times if sortKey == "UPDATED_AT" else None, **page)
+
+    def fulfillmentOrders(self, _: Any, sortKey: str, includeClosed: bool, **page: Any) -> Node:
+        if sortKey != "UPDATED_AT" or not includeClosed:
+            raise GraphQLError("The stand-in lists fulfillment orders only by UPDATED_AT, and with the closed ones")
+        return self._records("FulfillmentOrder", self.shop.fulfillment_order_times, **page)
+
+    def customerByIdentifier(self, _: Any, identifier: Node) -> Node | None:
+        customer = self.shop.contacts.get((identifier.get("emailAddress") or identifier.get("phoneNumber", "")).lower())
+        return views.customer_node(customer) if customer else None
+
+    def metafieldDefinitions(self, info: Any, ownerType: str, namespace: str, key: str, **page: Any) -> Node:
+        type = self.shop.definitions.get((ownerType, namespace, key))
+        return listed([type] if type else [], lambda name: {"type": {"name": name}})(info, **page)
 
     def customers(self, _: Any, **page: Any) -> Node:
         return self._records("Customer", None, **page)
@@ -238,5 +115,6 @@ class Queries:
             ids = records.irange(Search(query, "id>").last_id(after) + 1)
             return connection(((id, records[id]) for id in ids), view, first)
         start = tuple(json.loads(after)) if after else (Search(query, "updated_at>=").since("updated_at>="), 0)
-        keys = times.irange(start, inclusive=(False, True))
+        indexed = (self.shop.now() + 1 - self.shop.search_lag, 0)
+        keys = times.irange(start, indexed, inclusive=(False, True))
         return connection(((key, records[key[1]]) for key in keys), view, first)

@@ -24,6 +24,7 @@ type PageInfo { hasNextPage: Boolean!, endCursor: String }
 type Count { count: Int! }
 
 type QueryRoot {
+  node(id: ID!): Node
   nodes(ids: [ID!]!): [Node]!
   products(first: Int, after: String, query: String, sortKey: ProductSortKeys = ID): ProductConnection!
   productByIdentifier(identifier: ProductIdentifierInput!): Product
@@ -33,6 +34,13 @@ type QueryRoot {
   orders(first: Int, after: String, query: String, sortKey: OrderSortKeys = PROCESSED_AT): OrderConnection!
   refund(id: ID!): Refund
   customers(first: Int, after: String, query: String): CustomerConnection!
+  customerByIdentifier(identifier: CustomerIdentifierInput!): Customer
+  fulfillmentOrders(
+    first: Int, after: String, query: String, includeClosed: Boolean = false, sortKey: FulfillmentOrderSortKeys = ID
+  ): FulfillmentOrderConnection!
+  metafieldDefinitions(
+    first: Int, ownerType: MetafieldOwnerType!, namespace: String, key: String
+  ): MetafieldDefinitionConnection!
   events(first: Int, after: String, query: String, sortKey: EventSortKeys = ID): EventConnection
   locations(first: Int, after: String): LocationConnection!
   bulkOperation(id: ID!): BulkOperation
@@ -49,6 +57,20 @@ type Mutation {
   tagsAdd(id: ID!, tags: [String!]!): TagsAddPayload
   tagsRemove(id: ID!, tags: [String!]!): TagsRemovePayload
   inventorySetQuantities(input: InventorySetQuantitiesInput!): InventorySetQuantitiesPayload
+  inventoryAdjustQuantities(input: InventoryAdjustQuantitiesInput!): InventoryAdjustQuantitiesPayload
+  metafieldsSet(metafields: [MetafieldsSetInput!]!): MetafieldsSetPayload
+  metafieldsDelete(metafields: [MetafieldIdentifierInput!]!): MetafieldsDeletePayload
+  fulfillmentCreate(fulfillment: FulfillmentInput!): FulfillmentCreatePayload
+  fulfillmentTrackingInfoUpdate(
+    fulfillmentId: ID!, trackingInfoInput: FulfillmentTrackingInput!, notifyCustomer: Boolean
+  ): FulfillmentTrackingInfoUpdatePayload
+  orderCancel(
+    orderId: ID!, reason: OrderCancelReason!, restock: Boolean!, refundMethod: OrderCancelRefundMethodInput
+    notifyCustomer: Boolean = false, staffNote: String
+  ): OrderCancelPayload
+  customerCreate(input: CustomerInput!): CustomerCreatePayload
+  customerUpdate(input: CustomerInput!): CustomerUpdatePayload
+  customerDelete(input: CustomerDeleteInput!): CustomerDeletePayload
   bulkOperationRunQuery(query: String!): BulkOperationRunQueryPayload
 }
 
@@ -58,10 +80,12 @@ type Product implements Node {
   id: ID!, title: String!, descriptionHtml: HTML!, handle: String!, vendor: String!, productType: String!
   status: ProductStatus!, tags: [String!]!, updatedAt: DateTime!, variantsCount: Count
   variants(first: Int, after: String): ProductVariantConnection!
+  metafield(namespace: String, key: String!): Metafield
 }
 type ProductVariant implements Node {
   id: ID!, sku: String, title: String!, price: Money!, compareAtPrice: Money, barcode: String, updatedAt: DateTime!
   inventoryQuantity: Int, inventoryItem: InventoryItem!, product: Product!
+  metafield(namespace: String, key: String!): Metafield
 }
 type InventoryItem { id: ID!, tracked: Boolean!, inventoryLevel(locationId: ID!): InventoryLevel }
 type InventoryLevel { updatedAt: DateTime!, quantities(names: [String!]!): [InventoryQuantity!]! }
@@ -69,7 +93,10 @@ type InventoryQuantity { name: String!, quantity: Int! }
 type Location { id: ID!, name: String! }
 
 enum OrderSortKeys { ID PROCESSED_AT UPDATED_AT }
-enum OrderDisplayFinancialStatus { PAID PARTIALLY_REFUNDED REFUNDED }
+enum OrderDisplayFinancialStatus { AUTHORIZED PAID PARTIALLY_REFUNDED PENDING REFUNDED VOIDED }
+enum OrderDisplayFulfillmentStatus { FULFILLED PARTIALLY_FULFILLED UNFULFILLED }
+enum OrderReturnStatus { IN_PROGRESS NO_RETURN RETURNED }
+enum CountryCode { US }
 enum RefundLineItemRestockType { CANCEL NO_RESTOCK RETURN }
 enum CurrencyCode { USD }
 type MoneyV2 { amount: Decimal! }
@@ -78,13 +105,69 @@ type Order implements Node {
   id: ID!, name: String!, createdAt: DateTime!, updatedAt: DateTime!, cancelledAt: DateTime, test: Boolean!
   email: String, note: String, tags: [String!]!, customer: Customer, currencyCode: CurrencyCode!
   totalPriceSet: MoneyBag!, displayFinancialStatus: OrderDisplayFinancialStatus, refunds: [Refund!]!
+  phone: String, shippingAddress: MailingAddress, billingAddress: MailingAddress, capturable: Boolean!
+  totalShippingPriceSet: MoneyBag!, totalTaxSet: MoneyBag, taxesIncluded: Boolean!, returnStatus: OrderReturnStatus!
+  displayFulfillmentStatus: OrderDisplayFulfillmentStatus!, fulfillments: [Fulfillment!]!
   lineItems(first: Int, after: String): LineItemConnection!
+  fulfillmentOrders(first: Int, after: String): FulfillmentOrderConnection!
+  returns(first: Int, after: String): ReturnConnection!
+  metafield(namespace: String, key: String!): Metafield
+}
+type MailingAddress {
+  name: String, company: String, address1: String, address2: String, zip: String, city: String, provinceCode: String
+  countryCodeV2: CountryCode, phone: String
 }
 type LineItem {
   id: ID!, sku: String, title: String!, quantity: Int!, currentQuantity: Int!, originalUnitPriceSet: MoneyBag!
+  variant: ProductVariant, discountAllocations: [DiscountAllocation!]!, taxLines: [TaxLine!]!
 }
-type Refund implements Node { id: ID!, refundLineItems(first: Int, after: String): RefundLineItemConnection! }
-type RefundLineItem { quantity: Int!, restockType: RefundLineItemRestockType!, lineItem: LineItem! }
+type DiscountAllocation { allocatedAmountSet: MoneyBag! }
+type TaxLine { priceSet: MoneyBag! }
+type Refund implements Node {
+  id: ID!, createdAt: DateTime, note: String, totalRefundedSet: MoneyBag!, return: Return
+  refundLineItems(first: Int, after: String): RefundLineItemConnection!
+}
+type RefundLineItem { quantity: Int!, restockType: RefundLineItemRestockType!, lineItem: LineItem!, location: Location }
+
+enum ReverseFulfillmentOrderDispositionType { NOT_RESTOCKED RESTOCKED }
+type Return implements Node {
+  id: ID!, reverseFulfillmentOrders(first: Int, after: String): ReverseFulfillmentOrderConnection!
+}
+type ReverseFulfillmentOrder implements Node {
+  id: ID!, lineItems(first: Int, after: String): ReverseFulfillmentOrderLineItemConnection!
+}
+type ReverseFulfillmentOrderLineItem {
+  fulfillmentLineItem: FulfillmentLineItem, dispositions: [ReverseFulfillmentOrderDisposition!]!
+}
+type ReverseFulfillmentOrderDisposition {
+  type: ReverseFulfillmentOrderDispositionType!, quantity: Int!, location: Location, createdAt: DateTime!
+}
+
+enum FulfillmentOrderSortKeys { ID UPDATED_AT }
+enum FulfillmentOrderStatus { CLOSED IN_PROGRESS ON_HOLD OPEN }
+enum FulfillmentStatus { SUCCESS }
+type FulfillmentOrder implements Node {
+  id: ID!, orderId: ID!, status: FulfillmentOrderStatus!, updatedAt: DateTime!
+  assignedLocation: FulfillmentOrderAssignedLocation!
+  lineItems(first: Int, after: String): FulfillmentOrderLineItemConnection!
+}
+type FulfillmentOrderAssignedLocation { location: Location }
+type FulfillmentOrderLineItem { id: ID!, lineItem: LineItem!, totalQuantity: Int!, remainingQuantity: Int! }
+type Fulfillment implements Node {
+  id: ID!, status: FulfillmentStatus!, trackingInfo: [FulfillmentTrackingInfo!]!
+  fulfillmentLineItems(first: Int, after: String): FulfillmentLineItemConnection!
+}
+type FulfillmentTrackingInfo { company: String, number: String, url: URL }
+type FulfillmentLineItem { lineItem: LineItem!, quantity: Int }
+
+enum OrderCancelReason { CUSTOMER DECLINED FRAUD INVENTORY OTHER STAFF }
+enum OrderCancelStatus { FAILED STARTED SUCCEEDED }
+type OrderCancelJobResult implements Node { id: ID!, status: OrderCancelStatus!, errors: [OrderCancelUserError!]! }
+
+enum MetafieldOwnerType { CUSTOMER ORDER PRODUCT PRODUCTVARIANT }
+type Metafield { type: String!, value: String!, compareDigest: String! }
+type MetafieldDefinition { type: MetafieldDefinitionType! }
+type MetafieldDefinitionType { name: String! }
 
 enum CustomerState { ENABLED }
 type CustomerEmailAddress { emailAddress: String! }
@@ -92,6 +175,7 @@ type CustomerPhoneNumber { phoneNumber: String! }
 type Customer implements Node {
   id: ID!, firstName: String, lastName: String, note: String, state: CustomerState!, updatedAt: DateTime!
   defaultEmailAddress: CustomerEmailAddress, defaultPhoneNumber: CustomerPhoneNumber
+  metafield(namespace: String, key: String!): Metafield
 }
 
 enum EventSortKeys { CREATED_AT ID }
@@ -105,7 +189,7 @@ type AccessScope { handle: String! }
 type AppInstallation { accessScopes: [AccessScope!]! }
 enum WebhookSubscriptionTopic {
   PRODUCTS_CREATE PRODUCTS_UPDATE PRODUCTS_DELETE INVENTORY_LEVELS_UPDATE ORDERS_CREATE ORDERS_UPDATED ORDERS_CANCELLED
-  REFUNDS_CREATE CUSTOMERS_CREATE CUSTOMERS_UPDATE CUSTOMERS_DELETE
+  REFUNDS_CREATE CUSTOMERS_CREATE CUSTOMERS_UPDATE CUSTOMERS_DELETE FULFILLMENT_ORDERS_MOVED RETURNS_PROCESS
 }
 type WebhookSubscription { topic: WebhookSubscriptionTopic!, uri: String! }
 
@@ -115,6 +199,15 @@ type ProductVariantConnection { nodes: [ProductVariant!]!, edges: [ProductVarian
 type OrderConnection { nodes: [Order!]!, pageInfo: PageInfo! }
 type LineItemConnection { nodes: [LineItem!]!, pageInfo: PageInfo! }
 type RefundLineItemConnection { nodes: [RefundLineItem!]!, pageInfo: PageInfo! }
+type ReturnConnection { nodes: [Return!]!, pageInfo: PageInfo! }
+type ReverseFulfillmentOrderConnection { nodes: [ReverseFulfillmentOrder!]!, pageInfo: PageInfo! }
+type ReverseFulfillmentOrderLineItemConnection {
+  nodes: [ReverseFulfillmentOrderLineItem!]!, pageInfo: PageInfo!
+}
+type FulfillmentOrderConnection { nodes: [FulfillmentOrder!]!, pageInfo: PageInfo! }
+type FulfillmentOrderLineItemConnection { nodes: [FulfillmentOrderLineItem!]!, pageInfo: PageInfo! }
+type FulfillmentLineItemConnection { nodes: [FulfillmentLineItem!]!, pageInfo: PageInfo! }
+type MetafieldDefinitionConnection { nodes: [MetafieldDefinition!]!, pageInfo: PageInfo! }
 type CustomerConnection { nodes: [Customer!]!, pageInfo: PageInfo! }
 type EventConnection { nodes: [Event!]!, pageInfo: PageInfo! }
 type LocationConnection { nodes: [Location!]!, pageInfo: PageInfo! }
@@ -143,12 +236,41 @@ input ProductVariantsBulkInput {
 }
 input InventoryQuantityInput { inventoryItemId: ID!, locationId: ID!, quantity: Int!, changeFromQuantity: Int }
 input InventorySetQuantitiesInput { name: String!, reason: String!, quantities: [InventoryQuantityInput!]! }
+input InventoryChangeInput { inventoryItemId: ID!, locationId: ID!, delta: Int!, changeFromQuantity: Int }
+input InventoryAdjustQuantitiesInput { name: String!, reason: String!, changes: [InventoryChangeInput!]! }
+input MetafieldsSetInput {
+  ownerId: ID!, namespace: String, key: String!, type: String, value: String!, compareDigest: String
+}
+input MetafieldIdentifierInput { ownerId: ID!, namespace: String!, key: String! }
+input FulfillmentInput {
+  lineItemsByFulfillmentOrder: [FulfillmentOrderLineItemsInput!]!, trackingInfo: FulfillmentTrackingInput
+  notifyCustomer: Boolean = false
+}
+input FulfillmentOrderLineItemsInput {
+  fulfillmentOrderId: ID!, fulfillmentOrderLineItems: [FulfillmentOrderLineItemInput!]
+}
+input FulfillmentOrderLineItemInput { id: ID!, quantity: Int! }
+input FulfillmentTrackingInput { company: String, number: String, url: URL }
+input OrderCancelRefundMethodInput { originalPaymentMethodsRefund: Boolean }
+input CustomerIdentifierInput { emailAddress: String, phoneNumber: String }
+input CustomerInput { id: ID, email: String, phone: String, firstName: String, lastName: String }
+input CustomerDeleteInput { id: ID! }
 
 enum InventorySetQuantitiesUserErrorCode {
   CHANGE_FROM_QUANTITY_STALE IDEMPOTENCY_KEY_PARAMETER_MISMATCH INVALID_INVENTORY_ITEM INVALID_LOCATION INVALID_NAME
   INVALID_QUANTITY_NEGATIVE NO_DUPLICATE_INVENTORY_ITEM_ID_GROUP_ID_PAIR
 }
 type InventorySetQuantitiesUserError { field: [String!], message: String!, code: InventorySetQuantitiesUserErrorCode }
+enum InventoryAdjustQuantitiesUserErrorCode {
+  CHANGE_FROM_QUANTITY_STALE IDEMPOTENCY_KEY_PARAMETER_MISMATCH INVALID_INVENTORY_ITEM INVALID_LOCATION
+}
+type InventoryAdjustQuantitiesUserError {
+  field: [String!], message: String!, code: InventoryAdjustQuantitiesUserErrorCode
+}
+enum MetafieldsSetUserErrorCode { BLANK INVALID_TYPE INVALID_VALUE LESS_THAN_OR_EQUAL_TO STALE_OBJECT }
+type MetafieldsSetUserError { field: [String!], message: String!, code: MetafieldsSetUserErrorCode }
+enum OrderCancelUserErrorCode { INVALID NOT_FOUND }
+type OrderCancelUserError { field: [String!], message: String!, code: OrderCancelUserErrorCode }
 type UserError { field: [String!], message: String! }
 type ProductSetUserError { field: [String!], message: String! }
 type ProductVariantsBulkUpdateUserError { field: [String!], message: String! }
@@ -164,6 +286,15 @@ type ProductVariantsBulkDeletePayload { userErrors: [ProductVariantsBulkDeleteUs
 type TagsAddPayload { userErrors: [UserError!]! }
 type TagsRemovePayload { userErrors: [UserError!]! }
 type InventorySetQuantitiesPayload { userErrors: [InventorySetQuantitiesUserError!]! }
+type InventoryAdjustQuantitiesPayload { userErrors: [InventoryAdjustQuantitiesUserError!]! }
+type MetafieldsSetPayload { metafields: [Metafield!], userErrors: [MetafieldsSetUserError!]! }
+type MetafieldsDeletePayload { userErrors: [UserError!]! }
+type FulfillmentCreatePayload { fulfillment: Fulfillment, userErrors: [UserError!]! }
+type FulfillmentTrackingInfoUpdatePayload { userErrors: [UserError!]! }
+type OrderCancelPayload { jobResult: OrderCancelJobResult, orderCancelUserErrors: [OrderCancelUserError!]! }
+type CustomerCreatePayload { customer: Customer, userErrors: [UserError!]! }
+type CustomerUpdatePayload { customer: Customer, userErrors: [UserError!]! }
+type CustomerDeletePayload { userErrors: [UserError!]! }
 type BulkOperationRunQueryPayload { bulkOperation: BulkOperation, userErrors: [BulkOperationUserError!]! }
 """
 

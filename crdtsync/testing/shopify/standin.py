@@ -14,12 +14,14 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 from urllib.parse import parse_qsl
 
 from crdtsync.testing.shopify.api import Api
+from crdtsync.testing.shopify.model import Metafield, Order, money
+from crdtsync.testing.shopify.order_desk import OrderDesk
 from crdtsync.testing.shopify.schema import VERSION, introspected
-from crdtsync.testing.shopify.shop import Shop, money
+from crdtsync.testing.shopify.shop import Owner, Shop
 from crdtsync.testing.webhooks import Request, Response, StandIn
 
 Price = Decimal | str | int | float
@@ -27,6 +29,7 @@ Price = Decimal | str | int | float
 TOPICS = (
     *("products/create", "products/update", "products/delete", "inventory_levels/update"),
     *("orders/create", "orders/updated", "orders/cancelled", "refunds/create"),
+    *("fulfillment_orders/moved", "returns/process"),
     *("customers/create", "customers/update", "customers/delete", "customers/redact"),
 )
 RETRIES = 8  # like Shopify, but within seconds rather than four hours
@@ -58,7 +61,9 @@ class ShopifyStandIn(StandIn):
         self.topics = set(topics).intersection(TOPICS)
         self.tokens: dict[str, float] = {}  # those granted for client credentials, and when they expire
         self._shop = Shop(self._notify)
-        self.api = Api(self._shop, self.url, real, rate, self._subscriptions)
+        self._desk = OrderDesk(self._shop)
+        self._answers_to_lose = 0
+        self.api = Api(self._desk, self.url, real, rate, self._subscriptions)
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -69,11 +74,30 @@ class ShopifyStandIn(StandIn):
             "access_token": self.access_token,
             "webhook_secret": self.webhook_secret,
             "location": str(self._shop.location),
-            "overlap": "1s",  # unlike Shopify's, the stand-in's search never lags
+            "overlap": "1s",  # unlike Shopify's, the stand-in's search lags only on request
         }
 
+    @property
+    def search_lag(self) -> float:
+        """The seconds for which a search by time misses a record that has changed."""
+        return self._shop.search_lag
+
+    @search_lag.setter
+    def search_lag(self, seconds: float) -> None:
+        self._shop.search_lag = seconds
+
+    @property
+    def money_moved(self) -> int:
+        """The number of refunds and voided payments that calls of the API have caused."""
+        return self._desk.money_moved
+
+    def lose_answers(self, count: int) -> None:
+        """Apply the next `count` requests with mutations, but answer them with 503."""
+        with self.lock:
+            self._answers_to_lose = count
+
     def add_location(self, name: str, levels: Mapping[str, int]) -> int:
-        """Add a location that stocks these SKUs, and return its id.  Orders never take stock from it."""
+        """Add a location that stocks these SKUs, and return its id."""
         with self.lock:
             location = next(self._shop.ids)
             self._shop.locations[location] = name
@@ -131,19 +155,125 @@ class ShopifyStandIn(StandIn):
                 for found in self._shop.variants.values()
             }
 
-    def sell(self, quantities: Mapping[str, int], *, customer: int | None = None) -> int:
-        """Place an order and return its id.  Stock may become negative."""
+    def levels(self, sku: str) -> dict[int, int]:
+        """Location -> available units."""
         with self.lock:
-            return self._shop.sell(quantities, None if customer is None else self._shop.customers[customer]).id
+            return dict(self._shop.variant(sku).levels)
+
+    def hold(self, sku: str, units: int, name: str = "reserved", *, location: int | None = None) -> None:
+        """Set available units aside, or release them if `units` is negative.
+
+        `name` is "reserved", "damaged", "safety_stock" or "quality_control".
+        """
+        with self.lock:
+            self._shop.hold(self._shop.variant(sku), location or self._shop.location, name, units)
+
+    def define_metafield(self, name: str, type: str, *, variant: bool = False) -> None:
+        """Fix the type of a metafield of products, or of variants.  `name` is "namespace.key"."""
+        namespace, _, key = name.partition(".")
+        with self.lock:
+            self._shop.definitions["PRODUCTVARIANT" if variant else "PRODUCT", namespace, key] = type
+
+    def set_metafield(self, owner: str | int, name: str, type: str, value: str, *, variant: bool = False) -> None:
+        """`owner` is the id of an order or a customer, or a SKU, which stands for its product or its variant."""
+        namespace, _, key = name.partition(".")
+        with self.lock:
+            record = self._owner(owner, variant)
+            record.metafields[namespace, key] = Metafield(type, value)
+            self._shop.updated(record)
+
+    def metafields(self, owner: str | int, *, variant: bool = False) -> dict[str, tuple[str, str]]:
+        """The type and the value of each metafield, by "namespace.key"."""
+        with self.lock:
+            found = self._owner(owner, variant).metafields
+            return {".".join(name): (each.type, each.value) for name, each in found.items()}
+
+    def sell(
+        self,
+        quantities: Mapping[str, int],
+        *,
+        customer: int | None = None,
+        location: int | Mapping[str, int] | None = None,
+        payment: Literal["paid", "authorized", "pending"] = "paid",
+    ) -> int:
+        """Place an order and return its id.  Stock may become negative.
+
+        `location` fulfils the order, or is a location for each SKU.  The default is the first location.
+        """
+        routes = dict.fromkeys(quantities, location) if isinstance(location, int) else location
+        with self.lock:
+            buyer = None if customer is None else self._shop.customers[customer]
+            return self._shop.sell(quantities, buyer, routes, payment.upper()).id
+
+    def move(self, order_id: int, quantities: Mapping[str, int], location: int) -> None:
+        """Have another location fulfil unshipped units of an order."""
+        with self.lock:
+            self._desk.move(self._shop.orders[order_id], quantities, location)
+
+    def ship(self, order_id: int, tracking_number: str | None = None) -> None:
+        """Fulfil the rest of an order, as staff do in the admin."""
+        with self.lock:
+            self._desk.ship(self._shop.orders[order_id], {"number": tracking_number})
 
     def cancel(self, order_id: int) -> None:
-        """Cancel an order, and restock what has not been refunded."""
+        """Cancel an order, and refund and restock what has not been refunded."""
         with self.lock:
-            self._shop.cancel(self._shop.orders[order_id])
+            self._desk.cancel(self._shop.orders[order_id], restock=True, refund=True)
 
     def refund(self, order_id: int, quantities: Mapping[str, int], *, restock: bool = True) -> None:
         with self.lock:
-            self._shop.refund(self._shop.orders[order_id], quantities, "RETURN" if restock else "NO_RESTOCK")
+            self._desk.refund(self._shop.orders[order_id], quantities, restock=restock)
+
+    def open_return(self, order_id: int, quantities: Mapping[str, int]) -> int:
+        """Open a return of shipped units, which the buyer still has, and return its id."""
+        with self.lock:
+            return self._desk.open_return(self._shop.orders[order_id], quantities).id
+
+    def process_return(
+        self,
+        return_id: int,
+        *,
+        restock: bool = True,
+        location: int | None = None,
+        exchange: Mapping[str, int] | None = None,
+    ) -> None:
+        """Receive the goods of a return.  The buyer gets the SKUs in `exchange`, or else a refund."""
+        with self.lock:
+            self._desk.process_return(self._shop.returns[return_id], restock, location or self._shop.location, exchange)
+
+    def order_status(self, order_id: int) -> str:
+        """One of "open", "shipped" and "cancelled"."""
+        with self.lock:
+            order: Order = self._shop.orders[order_id]
+            if order.cancelled is not None:
+                return "cancelled"
+            return "shipped" if order.fulfillment_status == "FULFILLED" else "open"
+
+    def shipments(self, order: int | None = None) -> list[dict[str, Any]]:
+        """The fulfillments of an order, or of all.  Shopify needs one for each location that a shipment draws on."""
+        with self.lock:
+            found = self._shop.fulfillments.values() if order is None else self._shop.orders[order].fulfillments
+            return [
+                {
+                    "order": each.order.id,
+                    "carrier": each.tracking.get("company"),
+                    "tracking_number": each.tracking.get("number"),
+                    "lines": {line.sku: quantity for line, quantity in each.lines.items()},
+                }
+                for each in found
+            ]
+
+    def notes(self, order: int) -> list[str]:
+        """The notes in the order's metafield `crdtsync.notes`."""
+        found = self.metafields(order).get("crdtsync.notes")
+        return found[1].split("\n---\n") if found else []
+
+    def customers(self) -> list[dict[str, Any]]:
+        with self.lock:
+            return [
+                {"id": each.id, "email": each.email, "first_name": each.first_name, "last_name": each.last_name}
+                for each in self._shop.customers.values()
+            ]
 
     def add_customer(self, email: str, first_name: str = "", last_name: str = "") -> int:
         """Add a customer and return the id."""
@@ -163,6 +293,12 @@ class ShopifyStandIn(StandIn):
         if request.method == "POST" and re.fullmatch(r"/admin/api/[\w-]+/graphql\.json", request.path):
             return self._graphql(request)
         return Response(404, {"errors": "Not Found"})
+
+    def _owner(self, owner: str | int, variant: bool) -> Owner:
+        if isinstance(owner, int):
+            record: Owner = self._shop.orders.get(owner) or self._shop.customers[owner]
+            return record
+        return self._shop.variant(owner) if variant else self._shop.variant(owner).product
 
     def _download(self, operation: int, wanted: str) -> Response:
         if (content := self.api.bulk_results.get(operation)) is None:
@@ -191,6 +327,9 @@ class ShopifyStandIn(StandIn):
             return Response(400, {"errors": "Bad Request"})
         answer, mutations = self.api.execute(query, variables)
         self.writes += mutations
+        if mutations and self._answers_to_lose:
+            self._answers_to_lose -= 1
+            return Response(503, b"Service Unavailable", {"Content-Type": "text/plain"})
         return Response(200, answer, {"X-Shopify-API-Version": VERSION})
 
     def _subscriptions(self) -> list[dict[str, Any]]:

@@ -1,13 +1,14 @@
-"""Resolvers of the stand-in's mutations.  Each one applies completely or not at all."""
+"""The mutations of products and variants."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from graphql import GraphQLError, get_directive_values
-
-from crdtsync.testing.shopify.queries import Node, number, product_node, variant_node
-from crdtsync.testing.shopify.shop import Shop, money
+from crdtsync.testing.shopify.model import money, number
+from crdtsync.testing.shopify.mutations import refused
+from crdtsync.testing.shopify.nodes import product_node, variant_node
+from crdtsync.testing.shopify.paging import Node
+from crdtsync.testing.shopify.shop import Shop
 
 PRODUCT_FIELDS = {
     "title": "title",
@@ -17,11 +18,6 @@ PRODUCT_FIELDS = {
     "status": "status",
 }
 TITLE_MAX = 255
-IDEMPOTENCY_KEYS_MAX = 100_000
-
-
-def _refused(message: str, *field: object, code: str | None = None) -> Node:
-    return {"userErrors": [{"message": message, "field": [str(part) for part in field] or None, "code": code}]}
 
 
 def _product_values(input: Node) -> Node:
@@ -48,12 +44,9 @@ def _tags(tags: list[str]) -> set[str]:
     return {part.strip() for tag in tags for part in tag.split(",")} - {""}
 
 
-class Mutations:
-    """The fields of `Mutation` that change the shop's records, under their GraphQL names."""
-
+class ProductMutations:
     def __init__(self, shop: Shop) -> None:
         self.shop = shop
-        self.answered: dict[str, tuple[Node, Node]] = {}  # idempotency key -> (input, response)
 
     def productSet(self, _: Any, input: Node) -> Node:
         """Only creates."""
@@ -61,9 +54,9 @@ class Mutations:
             values = _product_values({"title": "", **input})
             variants = [(given, _variant_values(given)) for given in input.get("variants") or [{}]]
         except ValueError as error:
-            return _refused(str(error), "input")
+            return refused(str(error), "input")
         if input.get("handle") in self.shop.handles:
-            return _refused("Handle is already in use", "input", "handle")
+            return refused("Handle is already in use", "input", "handle")
         product = self.shop.new_product(values["title"], input.get("handle") or "")
         vars(product).update(values, tags=sorted(_tags(input.get("tags") or [])))
         for given, values in variants:
@@ -76,17 +69,17 @@ class Mutations:
 
     def productUpdate(self, _: Any, product: Node) -> Node:
         if not (stored := self.shop.products.get(number(product.get("id") or ""))):
-            return _refused("Product does not exist", "id")
+            return refused("Product does not exist", "id")
         try:
             vars(stored).update(_product_values(product))
         except ValueError as error:
-            return _refused(str(error))
+            return refused(str(error))
         self.shop.changed(stored)
         return {"product": product_node(stored), "userErrors": []}
 
     def productDelete(self, _: Any, input: Node) -> Node:
         if not (product := self.shop.products.get(number(input["id"]))):
-            return _refused("Product does not exist", "id")
+            return refused("Product does not exist", "id")
         self.shop.delete_variants(product, list(product.variants))
         return {"userErrors": []}
 
@@ -95,11 +88,11 @@ class Mutations:
         for index, given in enumerate(variants):
             variant = self.shop.variants.get(number(given.get("id") or ""))
             if not variant or variant.product.id != number(productId):
-                return _refused("Product variant does not exist", "variants", index, "id")
+                return refused("Product variant does not exist", "variants", index, "id")
             try:
                 changes[variant] = _variant_values(given)
             except ValueError as error:
-                return _refused(str(error), "variants", index, "price")
+                return refused(str(error), "variants", index, "price")
         for (variant, values), given in zip(changes.items(), variants, strict=False):
             vars(variant).update(values)
             if sku := (given.get("inventoryItem") or {}).get("sku"):
@@ -111,9 +104,9 @@ class Mutations:
         product, ids = self.shop.products.get(number(productId)), set(map(number, variantsIds))
         variants = [variant for variant in product.variants if variant.id in ids] if product else []
         if not product or len(variants) < len(ids):
-            return _refused("At least one variant does not belong to the product", "variantsIds")
+            return refused("At least one variant does not belong to the product", "variantsIds")
         if len(variants) == len(product.variants):
-            return _refused("The last variant of a product cannot be deleted", "variantsIds")
+            return refused("The last variant of a product cannot be deleted", "variantsIds")
         self.shop.delete_variants(product, variants)
         return {"userErrors": []}
 
@@ -123,49 +116,9 @@ class Mutations:
     def tagsRemove(self, _: Any, id: str, tags: list[str]) -> Node:
         return self._retag(id, set(), _tags(tags))
 
-    def inventorySetQuantities(self, info: Any, input: Node) -> Node:
-        """The schema requires neither the directive nor `changeFromQuantity`, but Shopify does."""
-        directive = info.schema.get_directive("idempotent")
-        assert directive
-        if not (arguments := get_directive_values(directive, info.field_nodes[0], info.variable_values)):
-            raise GraphQLError("The @idempotent directive is required for this mutation")
-        if any("changeFromQuantity" not in row for row in input["quantities"]):
-            raise GraphQLError("InventoryQuantityInput must include the following argument: changeFromQuantity")
-        if (key := arguments["key"]) not in self.answered:
-            if len(self.answered) >= IDEMPOTENCY_KEYS_MAX:
-                del self.answered[next(iter(self.answered))]
-            self.answered[key] = input, self._set_quantities(input)
-        if self.answered[key][0] != input:
-            return _refused("The key was used with other parameters", code="IDEMPOTENCY_KEY_PARAMETER_MISMATCH")
-        return self.answered[key][1]
-
-    def _set_quantities(self, input: Node) -> Node:
-        if input["name"] != "available":
-            return _refused("The stand-in keeps only the quantity `available`", "input", "name", code="INVALID_NAME")
-        errors, changes = [], {}
-        for index, row in enumerate(input["quantities"]):
-            variant, location = self.shop.items.get(number(row["inventoryItemId"])), number(row["locationId"])
-            if variant is None:
-                code, message = "INVALID_INVENTORY_ITEM", "The inventory item could not be found"
-            elif location not in variant.levels:
-                code, message = "INVALID_LOCATION", "The item is not stocked at the location"
-            elif (variant, location) in changes:
-                code, message = "NO_DUPLICATE_INVENTORY_ITEM_ID_GROUP_ID_PAIR", "The item is listed twice"
-            elif row["quantity"] < 0:
-                code, message = "INVALID_QUANTITY_NEGATIVE", "The quantity must not be negative"
-            elif row["changeFromQuantity"] not in (None, variant.levels[location]):
-                code, message = "CHANGE_FROM_QUANTITY_STALE", "The stored quantity is not changeFromQuantity"
-            else:
-                changes[variant, location] = row["quantity"]
-                continue
-            errors += _refused(message, "input", "quantities", index, code=code)["userErrors"]
-        for (variant, location), quantity in () if errors else changes.items():
-            self.shop.set_level(variant, location, quantity)
-        return {"userErrors": errors}
-
     def _retag(self, id: str, added: set[str], removed: set[str]) -> Node:
         if not (product := self.shop.products.get(number(id))):
-            return _refused("Product does not exist", "id")
+            return refused("Product does not exist", "id")
         product.tags = sorted((set(product.tags) | added) - removed)
         self.shop.changed(product)
         return {"userErrors": []}
