@@ -95,3 +95,31 @@ def change(sku, known=None, ref=None, **values):
 
 def write(connector, *writes):
     return connector.write(connector.flows[0], writes)
+
+
+def received(connector, requests):
+    return [event for request in requests for event in connector.receive(request).events]
+
+
+def start(connector):
+    return list(connector.poll(None))[-1].position
+
+
+def units(event):
+    return {line["sku"]: line["units"] for line in event.data["lines"]}
+
+
+def interfere(monkeypatch, shop, word, action, *, after=False):
+    """Run an action once, just before or after the first request whose query has the word."""
+    execute, actions = shop.api.execute, [action]
+
+    def wrapper(query, variables):
+        due = actions.pop() if word in query and actions else lambda: None
+        if not after:
+            due()
+        answer = execute(query, variables)
+        if after:
+            due()
+        return answer
+
+    monkeypatch.setattr(shop.api, "execute", wrapper)

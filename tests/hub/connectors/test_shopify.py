@@ -10,7 +10,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub import config
 from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Request, Unavailable, Write
-from crdtsync.hub.connectors.shopify import bulk, queries, reader, writer
+from crdtsync.hub.connectors.shopify import bulk, mutations, queries, reader
 from tests.hub.connectors import shopify_support
 from tests.hub.connectors.shopify_support import (
     CUSTOMERS,
@@ -21,43 +21,19 @@ from tests.hub.connectors.shopify_support import (
     change,
     events,
     hub_file,
+    interfere,
+    received,
     scanned,
     signed,
     stand_in,
+    start,
+    units,
     write,
 )
 from tests.hub.servers import sample
 
 shop, connect = shopify_support.shop, shopify_support.connect
 READ_ONLY = 'entity = "product"\ndirection = "in"'
-
-
-def received(connector, requests):
-    return [event for request in requests for event in connector.receive(request).events]
-
-
-def start(connector):
-    return list(connector.poll(None))[-1].position
-
-
-def units(event):
-    return {line["sku"]: line["units"] for line in event.data["lines"]}
-
-
-def interfere(monkeypatch, shop, word, action, *, after=False):
-    """Run an action once, just before or after the first request whose query has the word."""
-    execute, actions = shop.api.execute, [action]
-
-    def wrapper(query, variables):
-        due = actions.pop() if word in query and actions else lambda: None
-        if not after:
-            due()
-        answer = execute(query, variables)
-        if after:
-            due()
-        return answer
-
-    monkeypatch.setattr(shop.api, "execute", wrapper)
 
 
 @pytest.mark.parametrize(
@@ -73,6 +49,10 @@ def interfere(monkeypatch, shop, word, action, *, after=False):
         ({"api_version": "2025-10"}, PRODUCTS, "2026-01 or later"),
         ({}, PRODUCTS + '\nresource = "product"', "`resource` must be"),
         ({}, PRODUCTS + '\nresource = "orders"', "only read"),
+        ({}, PRODUCTS + '\nresource = "shipments"', "only written"),
+        ({}, PRODUCTS + "\nrefund = true", "applies to cancellations"),
+        ({}, PRODUCTS + '\nmap = { title = "metafields.care" }', "a namespace and a key"),
+        ({}, PRODUCTS + '\nmap = { stock = "levels.berlin" }', "the id of a location"),
         ({}, PRODUCTS + '\nkey = "barcode"', "by their SKU"),
         ({}, PRODUCTS + '\nmap = { title = "variant_title" }', "cannot be written"),
     ],
@@ -88,7 +68,7 @@ def test_a_variant_has_one_shape_in_webhooks_and_in_the_api(shop, connect):
     shop.add_product("A", "Anvil", "25.0", 3)
     write(connector, change("A", tags=["b", "a"], compare_at_price=30, status="draft", description="<p>Heavy</p>"))
     pushed, pulled = received(connector, requests)[-1], scanned(connector)["A"]
-    assert repr(pushed.data) == repr(pulled.data)
+    assert repr(pushed.data | {"held": {"1001": 0}}) == repr(pulled.data)
     assert (pushed.version, pushed.ref, pushed.aliases) == (pulled.version, pulled.ref, pulled.aliases)
     assert [pulled.data[name] for name in ("tags", "stock", "status")] == [["a", "b"], 3, "draft"]
     assert str(pulled.data["price"]) == "25.00"
@@ -395,7 +375,7 @@ def test_a_large_batch_needs_few_requests(shop, connect, monkeypatch):
     monkeypatch.setattr(shop.api, "execute", lambda *arguments: requests.append(1) or execute(*arguments))
     write(connect(), *(change(f"S{index}", price=2, stock=2) for index in range(60)))
     assert list(shop.products().values()) == [{"title": "Old", "price": 2, "stock": 2}] * 60
-    assert len(requests) == 2 + 1 + -(-60 // writer.CALLS_PER_REQUEST) + 1
+    assert len(requests) == 2 + 1 + -(-60 // mutations.CALLS_PER_REQUEST) + 1
 
 
 @pytest.mark.parametrize("uptime", [1000.0, 4096.0])

@@ -5,12 +5,24 @@ import subprocess
 import sys
 import threading
 import tomllib
+from importlib import import_module
+from pkgutil import walk_packages
 
 import graphql
 import pytest
 import urllib3
 
-from crdtsync.hub.connectors.shopify import queries, writer
+from crdtsync.hub.connectors import shopify
+from crdtsync.hub.connectors.shopify import queries
+from crdtsync.hub.connectors.shopify.customers import saving
+from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
+from crdtsync.hub.connectors.shopify.metafields import Name
+from crdtsync.hub.connectors.shopify.mutations import Mutation
+from crdtsync.hub.connectors.shopify.orders.queries import OrderQueries, OrderShape
+from crdtsync.hub.connectors.shopify.products.creation import product_set
+from crdtsync.hub.connectors.shopify.products.stock import SET_STOCK
+from crdtsync.hub.connectors.shopify.records import VariantShape
+from crdtsync.testing.shopify import cost
 from crdtsync.testing.shopify.schema import introspected, subset
 from crdtsync.testing.webhooks import Response, StandIn
 from tests.hub.connectors import shopify_support
@@ -30,17 +42,42 @@ def ask(settings, query, **variables):
 
 
 def documents():
-    holders = [queries, queries.Queries("", order_details=False), queries.Queries("1", order_details=True), writer]
-    texts = [text for holder in holders for text in vars(holder).values() if isinstance(text, str)]
-    found = [text for text in texts if text.startswith(("query(", "mutation(", "{"))]
-    return found + [writer.mutation(name, 2, holders[2].variant) for name in writer.MUTATIONS]
+    """Every document that the connector can send, at its largest."""
+    names = tuple(Name("custom", f"key{index}") for index in range(20))
+    variants = queries.VariantQueries(VariantShape("1", tuple(map(str, range(20))), True, names, names))
+    customers = queries.CustomerQueries(list(names))
+    holders = [variants, queries.VariantQueries(VariantShape()), customers]
+    holders += [OrderQueries(OrderShape(*[wanted] * 4, names * wanted)) for wanted in (True, False)]
+    holders += [import_module(each.name) for each in walk_packages(shopify.__path__, f"{shopify.__name__}.")]
+    values = [value for holder in holders for value in vars(holder).values()]
+    values += [product_set(variants.by_id.fields)]
+    values += [saving(name, customers.by_id.fields) for name in ("customerCreate", "customerUpdate")]
+    found = {}
+    for value in values:  # it grows
+        if isinstance(value, Mutation):
+            found[value.document(2)] = {}
+        elif isinstance(value, Lookup):
+            found[value.document] = {"ids": [""] * value.size}
+            values += value.nested
+        elif isinstance(value, Nested):
+            found[value.more] = {}
+            values.append(value.inner)
+        elif isinstance(value, str) and value.startswith(("query(", "mutation(", "{ product", "{ current")):
+            found[value] = {}
+    return found
+
+
+def test_no_query_of_the_connector_exceeds_the_cost_limit():
+    for text, variables in documents().items():
+        (operation,) = graphql.parse(text).definitions
+        assert cost.requested(operation.selection_set, {}, variables) <= cost.QUERY_COST_MAX, text
 
 
 @pytest.mark.parametrize("real", [True, False])
 def test_every_query_of_the_connector_is_valid_and_uses_nothing_deprecated(real):
     schema = introspected(sample(SCHEMA)) if real else subset()
     rules = [*graphql.specified_rules, graphql.NoDeprecatedCustomRule]
-    assert len(documents()) > 30
+    assert len(documents()) > 55
     assert [error for text in documents() for error in graphql.validate(schema, graphql.parse(text), rules)] == []
 
 
@@ -72,14 +109,14 @@ def test_stock_needs_a_compare_and_an_idempotency_key(shop):
     found = ask(shop.settings, "{ productVariants(first: 1) { nodes { inventoryItem { id } } } }")
     item = found["data"]["productVariants"]["nodes"][0]["inventoryItem"]["id"]
 
-    def outcome(key, query=writer.SET_STOCK, **row):
+    def outcome(key, query=SET_STOCK, **row):
         row |= {"inventoryItemId": item, "locationId": "gid://shopify/Location/1001"}
         answer = ask(
             shop.settings, query, key=key, input={"name": "available", "reason": "correction", "quantities": [row]}
         )
         return str(answer.get("errors") or answer["data"]["inventorySetQuantities"]["userErrors"])
 
-    plain = writer.SET_STOCK.replace("@idempotent(key: $key)", "").replace(", $key: String!", "")
+    plain = SET_STOCK.replace("@idempotent(key: $key)", "").replace(", $key: String!", "")
     assert "@idempotent" in outcome("a", plain, quantity=6, changeFromQuantity=5)
     assert "changeFromQuantity" in outcome("a", quantity=6)
     assert "CHANGE_FROM_QUANTITY_STALE" in outcome("a", quantity=6, changeFromQuantity=4)

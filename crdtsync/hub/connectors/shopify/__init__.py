@@ -1,4 +1,4 @@
-"""The Shopify connector: products both ways, orders and customers inbound.
+"""The Shopify connector: products and customers both ways, orders in, and what happens to them out.
 
 See docs/reference/connectors/shopify.md.
 """
@@ -13,16 +13,23 @@ from typing import Any
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings
 from crdtsync.hub.connectors.shopify.api import Api
+from crdtsync.hub.connectors.shopify.customers import CustomerWriter
+from crdtsync.hub.connectors.shopify.orders.cancellations import write_cancellations
+from crdtsync.hub.connectors.shopify.orders.notes import write_notes
+from crdtsync.hub.connectors.shopify.orders.shipments import ShipmentWriter
+from crdtsync.hub.connectors.shopify.products.renames import rename
+from crdtsync.hub.connectors.shopify.products.writer import ProductWriter
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import WRITABLE
-from crdtsync.hub.connectors.shopify.renames import rename
+from crdtsync.hub.connectors.shopify.usage import Usage, written_paths
+from crdtsync.hub.connectors.shopify.validation import ONLY_WRITTEN, mistakes
 from crdtsync.hub.connectors.shopify.webhooks import Webhooks
-from crdtsync.hub.connectors.shopify.writer import Writer
 from crdtsync.hub.spec import Flow, System
 
 # What `poll` follows for each resource.  Customers cannot be searched by the time of day.
 FEEDS = {"orders": ["orders"], "products": ["PRODUCT", "PRODUCT_VARIANT", "products"], "customers": []}
 MOVEMENTS = {"document": "id", "lines": "lines[?sku]", "id": "id", "amount": "units", "sign": -1, "at": "sold_at"}
+ROUTING_NOTE = "routing"
 LAST_IN_SECOND = 0.99999
 BULK_FROM = 10_000  # variants
 
@@ -34,10 +41,11 @@ class Shopify(Connector):
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self.webhooks = Webhooks(self.settings, flows)
+        self.usage = Usage(flows)
         self.api = Api(self.settings, folder)
-        self.reader = Reader(self.api, order_details=self.webhooks.order_records)
-        self.writer = Writer(self.reader)
+        self.reader = Reader(self.api, self.usage)
+        self.webhooks = Webhooks(self.settings, self.usage, self._may_need_routing)
+        self.products = ProductWriter(self.reader)
         self.needs_sku = any(flow.resource == "products" and "sku" in flow.key_paths for flow in flows)
         self.written = {flow.resource for flow in flows if flow.outbound}
 
@@ -48,11 +56,11 @@ class Shopify(Connector):
             return {"resource": resource, "key": "sku", "map": {name: name for name in WRITABLE}, "counts": False}
         if resource == "orders" and flow.get("movements"):
             return {"resource": resource, "key": "sku", "movements": dict(MOVEMENTS), "backfill": False}
-        return {}
+        return {"deletes": False} if resource in ONLY_WRITTEN else {}
 
     @classmethod
     def renames_in_place(cls, flow: Flow) -> bool:
-        return True
+        return flow.resource == "products"
 
     def can(self, method: str) -> bool:
         if method == "receive":
@@ -60,10 +68,10 @@ class Shopify(Connector):
         return self.settings.has_api and super().can(method)
 
     def validate(self) -> list[Problem]:
-        return [Problem(message, flow, key) for flow in self.flows for key, message in _mistakes(flow)]
+        return [Problem(message, flow, key) for flow in self.flows for key, message in mistakes(flow)]
 
     def check(self) -> list[Problem]:
-        return list(checks.problems(self.api, self.system.name, self.flows)) if self.settings.has_api else []
+        return list(checks.problems(self.reader, self.system.name, self.flows)) if self.settings.has_api else []
 
     def receive(self, request: Request) -> Receipt:
         receipt = self.webhooks.receive(request)
@@ -72,7 +80,8 @@ class Shopify(Connector):
 
     def poll(self, position: Any) -> Iterator[Page]:
         """A position maps each feed to a time.  A new feed starts now, even if the shop is down, so it has no gap."""
-        feeds = [feed for resource in FEEDS if resource in self.webhooks.resources for feed in FEEDS[resource]]
+        feeds = [feed for resource in FEEDS if resource in self.usage.inbound for feed in FEEDS[resource]]
+        feeds += ["fulfillmentOrders"] * self.reader.orders.may_need_routing
         stored, now = position or {}, int(time.time())
         position = {feed: stored.get(feed, now) for feed in feeds}
         if position != stored or not feeds:
@@ -81,9 +90,11 @@ class Shopify(Connector):
             for events, reached in self.reader.changes(feed, position[feed]):
                 position = {**position, feed: reached}
                 yield Page(self._adapted(events), position)
+            self._note_routing()
 
     def lists_records(self, flow: Flow) -> bool:
-        return self.can("scan") and flow.resource != "orders"  # most apps see only 60 days of them
+        """Most apps see only 60 days of orders.  A shop has customers of its own, which are no drift."""
+        return self.can("scan") and (flow.resource == "products" or (flow.resource == "customers" and flow.inbound))
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         total, in_bulk = None, isinstance(position, list | tuple)
@@ -102,16 +113,38 @@ class Shopify(Connector):
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
         events = self.reader.fetch(flow.resource, refs)
+        self._note_routing()
         # An order that was deleted, or is too old for the app to see, has not been restocked.
         return self._adapted([event for event in events if not (event.deleted and flow.movements)])
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        match flow.resource:
+            case "shipments":
+                return ShipmentWriter(self.api, flow).write(writes)
+            case "cancellations":
+                return write_cancellations(self.api, flow, writes)
+            case "order_notes":
+                return write_notes(self.api, flow, writes)
+            case "customers":
+                return CustomerWriter(self.reader).write(writes, creates=flow.creates)
         if writes and writes[0].previous is not None:
-            return rename(self.writer, writes)
-        return self.writer.write(writes, creates=flow.creates, tracked=checks.writes_stock(flow))
+            return rename(self.products, writes)
+        paths = (path for _, path in written_paths(flow))
+        tracked = [".".join(path) for path in paths if path == ("stock",) or (len(path) == 2 and path[0] == "levels")]
+        return self.products.write(writes, creates=flow.creates, tracked=tracked)
 
     def close(self) -> None:
         self.api.http.close()
+
+    def _note_routing(self) -> None:
+        """For the instance that receives webhooks, which cannot ask the shop."""
+        if self.reader.orders.may_need_routing:
+            routing = self.reader.orders.queries.shape.routing
+            if self.stored_notes.get(ROUTING_NOTE) != routing:
+                self.stored_notes.put(ROUTING_NOTE, routing)
+
+    def _may_need_routing(self) -> bool:
+        return self.reader.orders.may_need_routing and self.stored_notes.get(ROUTING_NOTE) is not False
 
     def _adapted(self, events: list[Event]) -> list[Event]:
         kept = []
@@ -126,20 +159,3 @@ class Shopify(Connector):
                 event.error = 'The variant has no SKU. Give it one in Shopify, or set without_sku = "skip".'
             kept.append(event)
         return kept
-
-
-def _mistakes(flow: Flow) -> Iterator[tuple[str, str]]:
-    if flow.resource not in FEEDS:
-        yield "resource", '`resource` must be "products", "orders" or "customers".'
-    elif flow.outbound and flow.resource != "products":
-        yield "direction", f'Shopify\'s {flow.resource} are only read. Use direction = "in".'
-    elif flow.movements and flow.resource != "orders":
-        yield "movements", '`movements` needs resource = "orders".'
-    elif flow.outbound:
-        if flow.key_paths != ["sku"]:
-            yield "key", 'Products are written by their SKU. Use key = "sku".'
-        for name, path in flow.map.items():
-            if path not in WRITABLE and name not in flow.read_only:
-                yield "map", f"{path!r} cannot be written. List {name!r} in `read_only`, or use {', '.join(WRITABLE)}."
-    if flow.options.bulk and flow.resource != "products":
-        yield "bulk", "`bulk` applies to products."

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from email.utils import parsedate_to_datetime
+from itertools import chain
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode
@@ -13,6 +14,7 @@ from urllib.parse import urlencode
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
+from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
 from crdtsync.hub.connectors.shopify.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -87,9 +89,25 @@ class Api:
                 return
             after = found["pageInfo"]["endCursor"]
 
-    def nodes(self, document: str, ids: Sequence[str], size: int) -> list[Node | None]:
-        """The objects with these global ids, with None for each one that is gone."""
-        return [node for part in chunks(ids, size) for node in self.query(document, ids=part)["nodes"]]
+    def lookup(self, lookup: Lookup, ids: Sequence[str]) -> list[Node | None]:
+        """The objects with these global ids, complete, with None for each one that is gone."""
+        nodes = [node for part in chunks(ids, lookup.size) for node in self.query(lookup.document, ids=part)["nodes"]]
+        for node in filter(None, nodes):
+            self.complete(node, lookup.nested)
+        return nodes
+
+    def complete(self, owner: Node, connections: Iterable[Nested]) -> None:
+        """Replace the first page of each of an object's connections by the list of all its nodes."""
+        for nested in connections:
+            if isinstance(page := owner[nested.name], list):
+                continue
+            nodes = owner[nested.name] = page["nodes"]
+            if page["pageInfo"]["hasNextPage"]:
+                after = page["pageInfo"]["endCursor"]
+                nodes += chain(*self.pages(nested.more, "node", nested.name, id=owner["id"], after=after))
+            if nested.inner:
+                for node in nodes:
+                    self.complete(node, [nested.inner])
 
     def _pace(self, cost: float) -> None:
         missing = cost + SPARE_POINTS - self.available

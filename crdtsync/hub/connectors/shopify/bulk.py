@@ -24,9 +24,9 @@ WAIT_SECONDS = 2
 
 def scan(reader: Reader, position: Any, total: int | None) -> Iterator[Page]:
     """If the operation fails, the variants are read by paging: a partial result would look like deletions."""
-    api = reader.api
+    api, asked = reader.api, reader.variant_queries
     if position is None:
-        started = api.query(queries.START_BULK, query=reader.queries.bulk_variants)["bulkOperationRunQuery"]
+        started = api.query(queries.START_BULK, query=asked.bulk)["bulkOperationRunQuery"]
         if started["userErrors"]:
             yield from _page_instead(reader, started["userErrors"][0]["message"], total)
             return
@@ -40,7 +40,7 @@ def scan(reader: Reader, position: Any, total: int | None) -> Iterator[Page]:
         return
     while state["url"] and (lines := _download(api, state["url"], offset)):  # an empty result has no URL
         for part in chunks(lines, LINES_PER_PAGE):
-            events = [variant_from_node(jsontext.loads(line)) for line in part if line.strip()]
+            events = [variant_from_node(jsontext.loads(line), asked.shape) for line in part if line.strip()]
             for event in events:
                 event.current = False  # the export may be hours old
             offset += sum(map(len, part))

@@ -8,8 +8,9 @@ from urllib.parse import urlsplit
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors.shopify import queries
-from crdtsync.hub.connectors.shopify.api import Api
-from crdtsync.hub.connectors.shopify.records import number
+from crdtsync.hub.connectors.shopify.installation import ROUTING_SCOPES
+from crdtsync.hub.connectors.shopify.reader import Reader
+from crdtsync.hub.connectors.shopify.usage import writes_stock, written_paths
 from crdtsync.hub.spec import Flow
 
 TOPICS = {
@@ -17,53 +18,71 @@ TOPICS = {
     "orders": ["orders/create", "orders/updated"],
     "customers": ["customers/create", "customers/update", "customers/delete"],
 }
+ORDER_SCOPES = {
+    "shipments": {"write_orders", "write_merchant_managed_fulfillment_orders"},  # the first is for the journal
+    "cancellations": {"write_orders"},
+    "order_notes": {"write_orders"},
+}
 
 
-def problems(api: Api, system: str, flows: Sequence[Flow]) -> Iterator[Problem]:
+def problems(reader: Reader, system: str, flows: Sequence[Flow]) -> Iterator[Problem]:
+    api, granted = reader.api, reader.installation.scopes
     settings = api.settings
-    granted = {scope["handle"] for scope in api.query(queries.SCOPES)["currentAppInstallation"]["accessScopes"]}
-    granted |= {scope.replace("write_", "read_") for scope in granted}
     if api.version != settings.api_version:
         message = f"Shopify does not serve API version {settings.api_version}, and answers with {api.version}."
         yield Problem(f"{message} Set `api_version` to that.", key="api_version", warning=True)
     for flow in flows:
-        if missing := sorted(_scopes(flow, bool(settings.location)) - granted):
+        if missing := sorted(_scopes(flow, reader) - granted):
             yield Problem(f"The app lacks access scopes. Add {', '.join(missing)}, and install it again.", flow)
         if flow.resource == "orders" and flow.backfill and "read_all_orders" not in granted:
             message = "Without the scope read_all_orders, only the orders of the last 60 days are read."
             yield Problem(message, flow, "backfill", warning=True)
-    if "read_locations" in granted:
-        yield from _location(api, any(map(writes_stock, flows)))
+        if flow.movements:
+            yield from _blind_spots(reader, flow)
+    if reader.installation.locations:
+        yield from _locations(reader, flows)
     if settings.signing_secrets:
-        yield from _subscriptions(api, system, flows)
+        yield from _subscriptions(reader, system)
 
 
-def writes_stock(flow: Flow) -> bool:
-    return flow.outbound and any(path == "stock" and name not in flow.read_only for name, path in flow.map.items())
-
-
-def _scopes(flow: Flow, located: bool) -> set[str]:
-    scopes = {f"{'write' if flow.outbound else 'read'}_{flow.resource}"}
+def _scopes(flow: Flow, reader: Reader) -> set[str]:
+    if flow.resource in ORDER_SCOPES:
+        return ORDER_SCOPES[flow.resource]
+    usage, scopes = reader.usage, {f"{'write' if flow.outbound else 'read'}_{flow.resource}"}
     if flow.resource == "orders" and not flow.movements:
         scopes.add("read_customers")
-    if flow.resource == "products" and located:
+    if flow.resource == "products" and (reader.api.settings.location or usage.levels or usage.all_levels):
         scopes.add("read_inventory")
     return scopes | ({"write_inventory", "read_locations"} if writes_stock(flow) else set())
 
 
-def _location(api: Api, needed: bool) -> Iterator[Problem]:
-    found = {number(node["id"]): node["name"] for node in chain(*api.pages(queries.LOCATIONS, "locations"))}
-    choices, location = ", ".join(f"{id} ({name})" for id, name in found.items()), api.settings.location
+def _blind_spots(reader: Reader, flow: Flow) -> Iterator[Problem]:
+    """The scopes without which the flow runs, but books some movements wrongly."""
+    if "read_returns" not in reader.installation.scopes:
+        message = "Without the scope read_returns, goods that a return puts back into stock are not booked. Add it."
+        yield Problem(message, flow, warning=True)
+    if reader.orders.needs_routing and not reader.installation.shows_routing:
+        message = f"The shop has several locations. Without the scope {ROUTING_SCOPES[0]}, the sales of all of them"
+        yield Problem(f"{message} are taken from one. Add it.", flow, warning=True)
+
+
+def _locations(reader: Reader, flows: Sequence[Flow]) -> Iterator[Problem]:
+    found, location = reader.installation.locations, reader.api.settings.location
+    choices = ", ".join(f"{id} ({name})" for id, name in found.items())
+    needed = any(path == ("stock",) for flow in flows for _, path in written_paths(flow))
     if location and location not in found:
         yield Problem(f"The shop has no active location {location}. Use one of {choices}.", key="location")
     elif needed and not location and len(found) != 1:
         yield Problem(f"Stock is written to one location. Set `location` to one of {choices}.", key="location")
+    for id in reader.usage.levels:
+        if id not in found:
+            yield Problem(f"The shop has no active location {id}, which a flow maps in `levels`. Use one of {choices}.")
 
 
-def _subscriptions(api: Api, system: str, flows: Sequence[Flow]) -> Iterator[Problem]:
-    resources = {flow.resource for flow in flows if flow.inbound}
-    wanted = [topic for resource in sorted(resources) for topic in TOPICS[resource]]
-    if "products" in resources and api.settings.location:
+def _subscriptions(reader: Reader, system: str) -> Iterator[Problem]:
+    api, usage = reader.api, reader.usage
+    wanted = [topic for resource in sorted(usage.inbound) for topic in TOPICS[resource]]
+    if "products" in usage.inbound and (api.settings.location or usage.levels or usage.all_levels):
         wanted.append("inventory_levels/update")
     nodes = chain(*api.pages(queries.SUBSCRIPTIONS, "webhookSubscriptions")) if wanted else ()
     present = {node["topic"] for node in nodes if urlsplit(node["uri"]).path.rstrip("/").endswith(f"/hooks/{system}")}

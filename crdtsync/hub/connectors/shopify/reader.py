@@ -2,41 +2,63 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
+from functools import lru_cache
 from itertools import chain
 from typing import Any
 
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.connectors.shopify import queries, records
 from crdtsync.hub.connectors.shopify.api import Api, Node, chunks
-from crdtsync.hub.connectors.shopify.records import number, seconds
+from crdtsync.hub.connectors.shopify.installation import Installation
+from crdtsync.hub.connectors.shopify.orders.queries import CHANGED_PARTS
+from crdtsync.hub.connectors.shopify.orders.reader import OrderReader
+from crdtsync.hub.connectors.shopify.queries import CustomerQueries, VariantQueries
+from crdtsync.hub.connectors.shopify.records import VariantShape, number, seconds
+from crdtsync.hub.connectors.shopify.usage import Usage
 
 PAGED_MAX = 20_000  # Shopify stops paging at 25,000 objects, so a longer search starts again from its last result
 SKUS_PER_SEARCH = 50
 
+Translator = Callable[[list[Node]], list[Event]]
+
 
 class Reader:
-    def __init__(self, api: Api, *, order_details: bool) -> None:
-        self.api, self.order_details = api, order_details
-        self.queries = queries.Queries(str(api.settings.location), order_details=order_details)
+    def __init__(self, api: Api, usage: Usage) -> None:
+        self.api, self.usage, self.installation = api, usage, Installation(api)
+        self.orders = OrderReader(api, self.installation, usage)
+        self.customers = CustomerQueries(usage.customer_metafields)
+        self._variant_queries = lru_cache(maxsize=1)(VariantQueries)
+
+    @property
+    def variant_queries(self) -> VariantQueries:
+        usage, location = self.usage, str(self.api.settings.location)
+        if usage.adds_held and not location and len(self.installation.locations) == 1:
+            (location,) = self.installation.locations
+        levels = tuple(self.installation.locations if usage.all_levels else usage.levels)
+        metafields = tuple(usage.product_metafields), tuple(usage.variant_metafields)
+        return self._variant_queries(VariantShape(location, levels, usage.adds_held, *metafields))
 
     def changes(self, feed: str, since: float) -> Iterator[tuple[list[Event], float]]:
         """What changed from a time on, in pages, each with the time up to which the feed has now been read.
 
-        A feed is "products", "orders", or the kind of object whose deletions are wanted.
+        A feed is "products", "orders", "fulfillmentOrders", or the kind of object whose deletions are wanted.
         """
-        document, connection, field, terms = {
-            "products": (queries.CHANGED_PRODUCTS, "products", "updated", ""),
-            "orders": (self.queries.changed_orders, "orders", "updated", ""),
-        }.get(feed, (queries.DELETIONS, "events", "created", f"action:'destroy' AND subject_type:'{feed}' AND "))
+        if feed == "fulfillmentOrders" and not self.orders.queries.shape.routing:
+            yield [], self.api.now
+            return
+        document, changed = self._feed(feed)
+        connection, field, terms = feed, "updated", ""
+        if document == queries.DELETIONS:
+            connection, field, terms = "events", "created", f"action:'destroy' AND subject_type:'{feed}' AND "
         started, start = 0, int(since - self.api.settings.overlap)
         while True:
             search, count = f"{terms}{field}_at:>='{datetime.fromtimestamp(start, UTC):%Y-%m-%dT%H:%M:%SZ}'", 0
             for nodes in self.api.pages(document, connection, search=search):
                 started = started or self.api.now
                 last, count = seconds(nodes[-1][f"{field}At"]) if nodes else start, count + len(nodes)
-                for events in self._changed(feed, nodes):
+                for events in changed(nodes):
                     yield events, since
                 since = max(since, min(last, started))
                 if last > started:  # caught up: what changes meanwhile must not prolong the pass without end
@@ -51,28 +73,28 @@ class Reader:
 
     def scan(self, resource: str, last_id: str, total: int | None = None) -> Iterator[Page]:
         """All records in the order of their ids.  A position is the last id."""
-        document, connection = {
-            "products": (self.queries.variants, "productVariants"),
-            "orders": (self.queries.orders, "orders"),
-            "customers": (queries.CUSTOMERS, "customers"),
-        }[resource]
+        document, connection, events = self._listing(resource)
         while True:
             found = self.api.query(document, search=f"id:>{last_id}")[connection]
             if found["nodes"]:
                 last_id = number(found["nodes"][-1]["id"])
-            yield Page(self._events(resource, found["nodes"]), last_id, total)
+            yield Page(events(found["nodes"]), last_id, total)
             if not found["pageInfo"]["hasNextPage"]:
                 return
 
     def fetch(self, resource: str, refs: Sequence[Any]) -> list[Event]:
-        document, size = {
-            "products": (self.queries.variants_by_id, queries.VARIANTS_PER_PAGE),
-            "orders": (self.queries.orders_by_id, self.queries.orders_per_page),
-            "customers": (queries.CUSTOMERS_BY_ID, queries.CUSTOMERS_PER_PAGE),
-        }[resource]
-        nodes = self.api.nodes(document, refs, size)
-        gone = [self.gone(resource, ref) for ref, node in zip(refs, nodes, strict=True) if not node]
-        return self._events(resource, list(filter(None, nodes))) + gone
+        if resource == "orders":
+            refs, asked = self.orders.order_ids(refs), self.orders.queries
+            nodes = self.api.lookup(asked.by_id, refs)
+            events = self.orders.events(list(filter(None, nodes)), asked)
+        else:
+            lookup = self.variant_queries.by_id if resource == "products" else self.customers.by_id
+            nodes = self.api.lookup(lookup, refs)
+            events = self._listing(resource)[2](list(filter(None, nodes)))
+        return events + [self.gone(resource, ref) for ref, node in zip(refs, nodes, strict=True) if not node]
+
+    def customer(self, node: Node) -> Event:
+        return records.customer_from_node(node, self.usage.customer_metafields)
 
     def gone(self, resource: str, id: str) -> Event:
         event = records.deletion(resource, id, self.api.now)
@@ -80,50 +102,58 @@ class Reader:
         return event
 
     def variants(self, ids: Sequence[str]) -> list[Event | None]:
-        nodes = self.api.nodes(self.queries.variants_by_id, ids, queries.VARIANTS_PER_PAGE)
-        return [records.variant_from_node(node) if node else None for node in nodes]
+        asked = self.variant_queries
+        nodes = self.api.lookup(asked.by_id, ids)
+        return [records.variant_from_node(node, asked.shape) if node else None for node in nodes]
 
     def by_sku(self, skus: Sequence[str]) -> dict[str, list[Event]]:
         """The variants with exactly these SKUs.  The search also finds similar ones."""
         found: dict[str, list[Event]] = {sku: [] for sku in skus}
         for part in chunks(list(found), SKUS_PER_SEARCH):
             search = " OR ".join('sku:"{}"'.format(sku.replace("\\", "\\\\").replace('"', '\\"')) for sku in part)
-            for node in chain.from_iterable(self.api.pages(self.queries.variants, "productVariants", search=search)):
-                if node["sku"] in part:
-                    found[node["sku"]].append(records.variant_from_node(node))
+            for event in chain.from_iterable(self._search_variants(search)):
+                if event.data["sku"] in part:
+                    found[event.data["sku"]].append(event)
         return found
 
-    def _changed(self, feed: str, nodes: list[Node]) -> Iterator[list[Event]]:
+    def _search_variants(self, search: str) -> Iterator[list[Event]]:
+        document, connection, events = self._listing("products")
+        return map(events, self.api.pages(document, connection, search=search))
+
+    def _listing(self, resource: str) -> tuple[str, str, Translator]:
+        """The search for a resource's records, the name of its connection, and what makes events of its nodes."""
+        if resource == "orders":
+            orders = self.orders.queries
+            return orders.all, "orders", lambda nodes: self.orders.events(nodes, orders)
+        if resource == "customers":
+            return self.customers.search, "customers", lambda nodes: list(map(self.customer, nodes))
+        asked = self.variant_queries
+        return (
+            asked.search,
+            "productVariants",
+            lambda nodes: [records.variant_from_node(node, asked.shape) for node in nodes],
+        )
+
+    def _feed(self, feed: str) -> tuple[str, Callable[[list[Node]], Iterable[list[Event]]]]:
+        """The search for a feed's changes, and what makes pages of events of its nodes."""
         if feed == "orders":
-            yield self._events(feed, nodes)
-        elif feed != "products":
-            yield [records.deletion("products", node["subjectId"], seconds(node["createdAt"])) for node in nodes]
-        elif nodes:  # a variant's own time does not move when its product changes
-            search = "product_ids:" + ",".join(number(node["id"]) for node in nodes)
-            for variants in self.api.pages(self.queries.variants, "productVariants", search=search):
-                yield self._events(feed, variants)
+            asked = self.orders.queries
+            return asked.changed, lambda nodes: [self.orders.events(nodes, asked)]
+        if feed == "fulfillmentOrders":
+            return CHANGED_PARTS, self._orders_of
+        if feed == "products":
+            return queries.CHANGED_PRODUCTS, self._variants_of
+        return queries.DELETIONS, _deletions
 
-    def _events(self, resource: str, nodes: list[Node]) -> list[Event]:
-        if resource != "orders":
-            return list(map(records.variant_from_node if resource == "products" else records.customer_from_node, nodes))
-        ids = [refund["id"] for node in nodes for refund in node["refunds"]]
-        refunds = {
-            refund["id"]: self._all(queries.MORE_REFUND_LINES, "refund", refund, "refundLineItems")
-            for refund in filter(None, self.api.nodes(queries.REFUNDS_BY_ID, ids, queries.REFUNDS_PER_PAGE))
-        }
-        return [
-            records.order_from_node(
-                node,
-                self._all(self.queries.more_lines, "order", node, "lineItems"),
-                [line for refund in node["refunds"] for line in refunds.get(refund["id"], ())],
-                details=self.order_details,
-            )
-            for node in nodes
-        ]
+    def _orders_of(self, parts: list[Node]) -> Iterator[list[Event]]:
+        """Moving a fulfillment order to another location need not update its order."""
+        yield [event for event in self.fetch("orders", [part["orderId"] for part in parts]) if not event.deleted]
 
-    def _all(self, document: str, kind: str, owner: Node, connection: str) -> list[Node]:
-        """The nodes of a nested connection, with those beyond its first page."""
-        nodes, info = list(owner[connection]["nodes"]), owner[connection]["pageInfo"]
-        if info["hasNextPage"]:
-            nodes += chain(*self.api.pages(document, kind, connection, id=owner["id"], after=info["endCursor"]))
-        return nodes
+    def _variants_of(self, products: list[Node]) -> Iterator[list[Event]]:
+        """A variant's own time does not move when its product changes."""
+        if products:
+            yield from self._search_variants("product_ids:" + ",".join(number(node["id"]) for node in products))
+
+
+def _deletions(nodes: list[Node]) -> Iterator[list[Event]]:
+    yield [records.deletion("products", node["subjectId"], seconds(node["createdAt"])) for node in nodes]

@@ -1,4 +1,4 @@
-"""The flat shapes of variants, orders and customers, which are the same from webhooks and from GraphQL.
+"""The flat shapes of variants and customers, which are the same from webhooks and from GraphQL.
 
 Webhooks have the shape of the REST API.  A GraphQL node is first put into that shape, so that one function builds each
 kind of event.  A version is the shop's `updated_at` in seconds.
@@ -6,13 +6,15 @@ kind of event.  A version is the shop's `updated_at` in seconds.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors.shopify import metafields
 from crdtsync.hub.connectors.shopify.api import Node
 
 # flat name -> name in GraphQL
@@ -25,6 +27,24 @@ PRODUCT_FIELDS = {
 }
 VARIANT_FIELDS = {"price": "price", "compare_at_price": "compareAtPrice", "barcode": "barcode"}
 WRITABLE = (*PRODUCT_FIELDS, *VARIANT_FIELDS, "tags", "stock")
+CUSTOMER_FIELDS = {"email": "email", "first_name": "firstName", "last_name": "lastName", "phone": "phone"}
+HELD = ("reserved", "damaged", "safety_stock", "quality_control")  # on hand, but neither sold nor for sale
+QUANTITIES = ("available", *HELD)
+
+
+@dataclass(frozen=True)
+class VariantShape:
+    """What is read of a variant."""
+
+    location: str = ""  # of `stock`.  Empty: the sum of all
+    levels: tuple[str, ...] = ()  # the locations in `levels`
+    adds_held: bool = False  # whether a level includes the units that are held back
+    product_metafields: tuple[metafields.Name, ...] = ()
+    variant_metafields: tuple[metafields.Name, ...] = ()
+
+    @property
+    def locations(self) -> list[str]:
+        return sorted({self.location, *self.levels} - {""})
 
 
 def gid(kind: str, id: object) -> str:
@@ -36,13 +56,22 @@ def number(id: object) -> str:
     return str(int(str(id).rpartition("/")[2]))
 
 
-def moment(text: str) -> datetime:
-    return datetime.fromisoformat(text).astimezone(UTC)
+def is_id(value: object) -> bool:
+    return bool(re.fullmatch(r"(gid://shopify/\w+/)?[0-9]{1,19}", str(value)))
+
+
+def moment(time: str) -> datetime:
+    return datetime.fromisoformat(time).astimezone(UTC)
+
+
+def end_of_second(time: str) -> datetime:
+    """When a movement counts: a stock-take in the same second must not hide it."""
+    return moment(time) + timedelta(milliseconds=999)
 
 
 def seconds(*times: str | None) -> int:
     """The latest of some ISO 8601 times."""
-    return max(int(moment(text).timestamp()) for text in times if text)
+    return max(int(moment(time).timestamp()) for time in times if time)
 
 
 def money(value: Any) -> Decimal | None:
@@ -51,16 +80,16 @@ def money(value: Any) -> Decimal | None:
 
 
 def tags(value: Any) -> list[str]:
-    text = ",".join(map(str, value)) if isinstance(value, list | tuple | set) else str(value or "")
-    return sorted({tag.strip() for tag in text.split(",")} - {""})
+    joined = ",".join(map(str, value)) if isinstance(value, list | tuple | set) else str(value or "")
+    return sorted({tag.strip() for tag in joined.split(",")} - {""})
 
 
-def _text(value: Any) -> str | None:
+def text(value: Any) -> str | None:
     """Shopify returns both "" and null for empty text."""
     return None if value is None or value == "" else str(value)
 
 
-def _whole(value: Any) -> int:
+def whole(value: Any) -> int:
     if (amount := Decimal(str(value))) != int(amount):
         raise ValueError(f"{value} is not a whole number")
     return int(amount)
@@ -74,18 +103,18 @@ FORMS: dict[str, Callable[[Any], Any]] = {
     "price": money,
     "compare_at_price": money,
     "tags": tags,
-    "stock": _whole,
+    "stock": whole,
     "status": _lower,
 }
 
 
 def canonical(field: str, value: Any) -> Any:
     """A value of a variant's field in the form that events have.  Raises ValueError or ArithmeticError."""
-    return FORMS[field](value) if field in FORMS else _text(value)
+    return FORMS[field](value) if field in FORMS else text(value)
 
 
 def variant_event(product: Node, variant: Node, stock: int | None, stock_updated: str | None = None) -> Event:
-    product, sku = {**product, "description": product.get("body_html")}, _text(variant.get("sku"))
+    product, sku = {**product, "description": product.get("body_html")}, text(variant.get("sku"))
     data = {
         "sku": sku,
         **{
@@ -106,110 +135,58 @@ def variant_event(product: Node, variant: Node, stock: int | None, stock_updated
     return Event("products", data, time=version, version=version, ref=aliases[0], aliases=aliases)
 
 
-def variant_from_node(node: Node) -> Event:
-    """`stock` is absent if it is not tracked, or if the location does not stock the variant."""
+def variant_from_node(node: Node, shape: VariantShape) -> Event:
+    """A level is absent if stock is not tracked, or if the location does not stock the variant."""
     product, item = node["product"], node["inventoryItem"]
-    level = item.get("inventoryLevel") or {}
-    stock = level["quantities"][0]["quantity"] if level else node.get("inventoryQuantity")
+    stocked = {id: level for id in shape.locations if item["tracked"] and (level := item.get(f"at{id}"))}
+    levels, held = {}, {}
+    for id, level in stocked.items():
+        quantities = {each["name"]: each["quantity"] for each in level["quantities"]}
+        held[id] = sum(quantities.get(name, 0) for name in HELD)
+        levels[id] = quantities["available"] + (held[id] if shape.adds_held else 0)
+    stock = levels.get(shape.location) if shape.location else node.get("inventoryQuantity")
     event = variant_event(
         {**product, "body_html": product["descriptionHtml"], "product_type": product["productType"]}
         | {"updated_at": product["updatedAt"]},
         {**node, "compare_at_price": node["compareAtPrice"], "inventory_item_id": item["id"]}
         | {"updated_at": node["updatedAt"]},
         stock if item["tracked"] else None,
-        level.get("updatedAt"),
+        max((level["updatedAt"] for level in stocked.values()), default=None),
     )
-    event.current = True
-    return event
-
-
-def order_event(order: Node, *, details: bool) -> Event:
-    """Without `details` the event has only what stock movements need, and so no personal data."""
-    refunded, kept = Counter[str](), Counter[str]()
-    for refund in order.get("refunds") or ():
-        for line in refund["refund_line_items"]:
-            id = number(line["line_item_id"])
-            refunded[id] += line["quantity"]
-            kept[id] += line["quantity"] if line["restock_type"] == "no_restock" else 0
-    lines, revisions = [], bool(order.get("cancelled_at")) + refunded.total()
-    for line in order["line_items"]:
-        id, quantity = number(line["id"]), line["quantity"]
-        current = 0 if order.get("cancelled_at") else line.get("current_quantity", quantity - refunded[id])
-        lines.append({"id": id, "sku": _text(line.get("sku")), "quantity": quantity, "units": current + kept[id]})
-        if details:
-            lines[-1].update(title=line.get("title"), price=money(line.get("price")))
-    created, updated = moment(order["created_at"]), seconds(order["updated_at"])
-    data = {
-        "id": number(order["id"]),
-        "name": order.get("name"),
-        "created_at": created,
-        # The end of the second: a stock-take in the same second must not hide the sale.
-        "sold_at": created + timedelta(milliseconds=999),
-        "cancelled_at": moment(order["cancelled_at"]) if order.get("cancelled_at") else None,
-        "test": order.get("test", False),
-        "lines": lines,
-    }
-    if details:
-        data.update(
-            email=_text(order.get("email")),
-            customer_id=number(order["customer"]["id"]) if order.get("customer") else None,
-            currency=order.get("currency"),
-            total_price=money(order.get("total_price")),
-            financial_status=_text(order.get("financial_status")),
-            note=_text(order.get("note")),
-            tags=tags(order.get("tags")),
-        )
-    # Refunds and cancellation cannot be undone, so they order the states of one second.
-    version, ref = updated + revisions / (revisions + 1), gid("Order", order["id"])
-    return Event("orders", data, time=updated, version=version, ref=ref, aliases=[ref] if details else ())
-
-
-def order_from_node(node: Node, lines: list[Node], refunded: list[Node], *, details: bool) -> Event:
-    def amount(bag: Node | None) -> Any:
-        return bag and bag["shopMoney"]["amount"]
-
-    refund_lines = [
-        {"line_item_id": line["lineItem"]["id"], "quantity": line["quantity"]}
-        | {"restock_type": line["restockType"].lower()}
-        for line in refunded
-    ]
-    order = {
-        **node,
-        "created_at": node["createdAt"],
-        "updated_at": node["updatedAt"],
-        "cancelled_at": node["cancelledAt"],
-        "currency": node.get("currencyCode"),
-        "total_price": amount(node.get("totalPriceSet")),
-        "financial_status": (node.get("displayFinancialStatus") or "").lower(),
-        "refunds": [{"refund_line_items": refund_lines}],
-        "line_items": [
-            {**line, "current_quantity": line["currentQuantity"], "price": amount(line.get("originalUnitPriceSet"))}
-            for line in lines
-        ],
-    }
-    event = order_event(order, details=details)
+    if shape.levels:
+        event.data["levels"] = {id: levels[id] for id in shape.levels if id in levels}
+    if shape.locations:
+        event.data["held"] = held
+    if shape.product_metafields:
+        event.data["metafields"] = metafields.read(product, shape.product_metafields)
+    if shape.variant_metafields:
+        event.data["variant_metafields"] = metafields.read(node, shape.variant_metafields)
     event.current = True
     return event
 
 
 def customer_event(customer: Node) -> Event:
     fields = ("email", "phone", "first_name", "last_name", "note", "state")
-    data = {"id": number(customer["id"]), **{name: _text(customer[name]) for name in fields if name in customer}}
+    data = {"id": number(customer["id"]), **{name: text(customer[name]) for name in fields if name in customer}}
     version, ref = seconds(customer["updated_at"]), gid("Customer", customer["id"])
     return Event("customers", data, time=version, version=version, ref=ref, aliases=[ref])
 
 
-def customer_from_node(node: Node) -> Event:
-    customer = {
-        **node,
+def contact_fields(node: Node) -> Node:
+    """Of a customer from GraphQL, under the names that webhooks have."""
+    return {
         "email": (node["defaultEmailAddress"] or {}).get("emailAddress"),
         "phone": (node["defaultPhoneNumber"] or {}).get("phoneNumber"),
         "first_name": node["firstName"],
         "last_name": node["lastName"],
-        "state": node["state"].lower(),
-        "updated_at": node["updatedAt"],
     }
-    event = customer_event(customer)
+
+
+def customer_from_node(node: Node, names: Sequence[metafields.Name]) -> Event:
+    shaped = {**node, **contact_fields(node), "state": node["state"].lower(), "updated_at": node["updatedAt"]}
+    event = customer_event(shaped)
+    if names:
+        event.data["metafields"] = metafields.read(node, names)
     event.current = True
     return event
 

@@ -43,7 +43,11 @@ class Settings(Table, kw_only=True):
         API_VERSION
     )
     overlap: Annotated[
-        Seconds, about("How far each poll reaches back before the previous one, because Shopify's search lags.")
+        Seconds,
+        about(
+            "How long Shopify may take to show a change. Each poll reaches back this far, and the hub waits this long "
+            "before it corrects a level that it cannot explain, or repeats a shipment that may still be on its way."
+        ),
     ] = Seconds(60)
     without_sku: Annotated[
         Literal["quarantine", "skip"], about('A variant without a SKU becomes a dead letter. `"skip"` ignores it.')
@@ -96,3 +100,8 @@ class Options(Table, kw_only=True):
             default="from 10,000 variants",
         ),
     ] = None
+    notify_customer: Annotated[bool, about("Shopify emails the customer about a shipment or a cancellation.")] = False
+    restock: Annotated[bool, about("A cancellation puts the order's units back into stock.")] = True
+    refund: Annotated[
+        bool, about("A cancellation refunds the payment, or voids it if it is only authorized. This moves money.")
+    ] = False

@@ -5,15 +5,16 @@ from __future__ import annotations
 import base64
 import hmac
 import time
-from collections.abc import Sequence
+from collections.abc import Callable
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Receipt, Request
 from crdtsync.hub.connectors.shopify import records
 from crdtsync.hub.connectors.shopify.api import Node
+from crdtsync.hub.connectors.shopify.orders.events import order_event
 from crdtsync.hub.connectors.shopify.records import gid, number
 from crdtsync.hub.connectors.shopify.settings import Settings
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.connectors.shopify.usage import Usage
 
 RESOURCES = {"inventory_levels": "products", "refunds": "orders"}  # other topics start with their resource
 COMPLETE_ORDERS = ("create", "updated", "cancelled", "paid", "fulfilled", "partially_fulfilled")
@@ -27,11 +28,9 @@ DUTIES = {
 
 
 class Webhooks:
-    def __init__(self, settings: Settings, flows: Sequence[Flow]) -> None:
-        self.settings = settings
-        self.resources = {flow.resource for flow in flows if flow.inbound}
-        self.order_records = any(flow.resource == "orders" and not flow.movements for flow in flows)
-        self.movements = any(flow.movements for flow in flows)
+    def __init__(self, settings: Settings, usage: Usage, needs_routing: Callable[[], bool]) -> None:
+        """`needs_routing` tells, without I/O, whether it may matter which location fulfils a line."""
+        self.settings, self.usage, self._needs_routing = settings, usage, needs_routing
 
     def receive(self, request: Request) -> Receipt:
         headers = request.headers
@@ -69,7 +68,7 @@ class Webhooks:
         return any(hmac.compare_digest(base64.b64encode(digest), given) for digest in digests)
 
     def _translate(self, topic: str, resource: str, content: bytes, triggered: float) -> Receipt:
-        if resource not in self.resources and topic not in DUTIES and topic != "customers/redact":
+        if resource not in self.usage.inbound and topic not in DUTIES and topic != "customers/redact":
             return Receipt()
         body, action = jsontext.loads(content), topic.partition("/")[2]
         deleted = int(triggered)
@@ -82,7 +81,7 @@ class Webhooks:
                 return self._level(body)
             case "orders/edited" | "refunds/create":  # they carry only differences; orders/updated has the result
                 return Receipt(poll=True)
-            case "orders/delete" if not self.movements:  # deleting an order does not restock it
+            case "orders/delete" if not self.usage.movements:  # deleting an order does not restock it
                 return Receipt([records.deletion(resource, gid("Order", body["id"]), deleted)])
             case "customers/delete":
                 return Receipt([records.deletion(resource, gid("Customer", body["id"]), deleted)])
@@ -93,10 +92,13 @@ class Webhooks:
                 data["customer_id"] = (body.get("customer") or {}).get("id")
                 return Receipt([Event("customers", data, error=DUTIES[topic])])
         if topic.startswith("orders/") and action in COMPLETE_ORDERS:
-            return Receipt([records.order_event(body, details=self.order_records)])
+            return self._order(body)
         if resource == "customers" and action in COMPLETE_CUSTOMERS:
             return Receipt([records.customer_event(body)])
         return Receipt()
+
+    def _order(self, order: Node) -> Receipt:
+        return Receipt([order_event(order, self.usage, "")])
 
     def _product(self, product: Node) -> Receipt:
         """`inventory_quantity` is the sum over all locations.  Only the first 100 variants are in the body."""
@@ -117,9 +119,9 @@ class Webhooks:
 
     def _redact(self, body: Node, triggered: float) -> Receipt:
         events = []
-        if "customers" in self.resources and (customer := body["customer"]).get("id"):  # a guest has no id
+        if "customers" in self.usage.inbound and (customer := body["customer"]).get("id"):  # a guest has no id
             events.append(records.deletion("customers", gid("Customer", customer["id"]), triggered))
-        if self.order_records:
+        if self.usage.order_records:
             events += [
                 records.deletion("orders", gid("Order", id), triggered) for id in body.get("orders_to_redact") or ()
             ]

@@ -1,0 +1,77 @@
+"""Sends the mutations of many writes in one request, and reports each failure to the writes that it concerns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Literal, TypeVar
+
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors.shopify.api import Api, InvalidInput, Node, chunks
+from crdtsync.hub.connectors.shopify.documents import COST_MAX, cost
+
+CALLS_PER_REQUEST = 25
+CALL_COST = 10
+INPUTS_MAX = 250  # in one list
+TRANSIENT = ("STALE_OBJECT", "INVALID_COMPARE_DIGEST", "INTERNAL_ERROR")  # codes
+
+
+@dataclass(eq=False)
+class Task:
+    """A write in progress."""
+
+    write: Write
+    result: Result = field(default_factory=Result, kw_only=True)
+
+    @property
+    def ok(self) -> bool:
+        return self.result.status == "ok"
+
+    def fail(self, status: Literal["retry", "rejected", "stale"], reason: str) -> None:
+        if self.result.status in ("ok", "stale"):
+            self.result.status, self.result.reason = status, reason
+
+
+T = TypeVar("T", bound=Task)
+Call = tuple[Sequence[T], Node]  # the tasks that a mutation is for, and its arguments or its response
+
+
+@dataclass(frozen=True)
+class Mutation:
+    name: str
+    types: dict[str, str]  # of its arguments
+    fields: str = ""  # of its response
+    errors: str = "userErrors { field message }"
+
+    def document(self, count: int) -> str:
+        """Calls it several times, as m0, m1 and so on."""
+        declared = ", ".join(f"${key}{index}: {kind}" for index in range(count) for key, kind in self.types.items())
+        calls = []
+        for index in range(count):
+            arguments = ", ".join(f"{key}: ${key}{index}" for key in self.types)
+            calls.append(f"m{index}: {self.name}({arguments}) {{ {self.fields} {self.errors} }}")
+        return f"mutation({declared}) {{ {' '.join(calls)} }}"
+
+    def run(self, api: Api, calls: Sequence[Call[T]], *, blame: bool = True) -> list[Call[T]]:
+        """The calls that succeeded, with their responses.  With `blame`, the tasks of the others fail."""
+        size = max(1, min(CALLS_PER_REQUEST, COST_MAX // (CALL_COST + cost(self.fields))))
+        return [done for part in chunks(calls, size) for done in self._request(api, part, blame)]
+
+    def _request(self, api: Api, calls: Sequence[Call[T]], blame: bool) -> Iterator[Call[T]]:
+        variables = {f"{key}{index}": value for index, (_, given) in enumerate(calls) for key, value in given.items()}
+        try:
+            data = api.query(self.document(len(calls)), **variables)
+        except InvalidInput as error:  # none of the calls has run
+            if len(calls) > 1:
+                yield from chain.from_iterable(self._request(api, [call], blame) for call in calls)
+                return
+            data = {"m0": {"userErrors": [{"message": str(error)}]}}
+        for index, (tasks, _) in enumerate(calls):
+            if not (errors := data[f"m{index}"]["userErrors"]):
+                yield tasks, data[f"m{index}"]
+            elif blame:
+                reason = "; ".join(error["message"] for error in errors)
+                busy = "try again" in reason.lower() or any(error.get("code") in TRANSIENT for error in errors)
+                for task in tasks:
+                    task.fail("retry" if busy else "rejected", f"{self.name} failed: {reason}")

@@ -1,0 +1,1 @@
+"""Writes variants: their fields, stock levels, metafields and SKUs."""

@@ -1,0 +1,66 @@
+"""Creates a product with one variant for each new record."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from crdtsync.hub.connectors.shopify import queries
+from crdtsync.hub.connectors.shopify.api import Node
+from crdtsync.hub.connectors.shopify.mutations import Call, Mutation
+from crdtsync.hub.connectors.shopify.products.items import Item, checked, flat, is_stock, product_input, variant_input
+from crdtsync.hub.connectors.shopify.products.stock import StockWriter
+from crdtsync.hub.connectors.shopify.reader import Reader
+from crdtsync.hub.connectors.shopify.records import gid, variant_from_node
+
+
+def product_set(variant: str) -> Mutation:
+    fields = f"product {{ variants(first: 1) {{ nodes {{ {variant} }} }} }}"
+    return Mutation("productSet", {"input": "ProductSetInput!"}, fields)
+
+
+def create(reader: Reader, stock: StockWriter, items: Sequence[Item], tracked: Sequence[str]) -> list[Item]:
+    """Returns the items that it has created.  `tracked`: the levels that Shopify is to track, even without a value."""
+    calls: list[Call[Item]] = []
+    handles = set()
+    for item in items:
+        try:
+            values = checked({name: value for name, value in flat(item.write.data).items() if value is not None})
+        except ValueError as error:
+            item.fail("rejected", str(error))
+            continue
+        if "title" not in values:
+            reason = f"Shopify has no SKU {item.sku!r}, and a new product needs a title."
+            item.fail("rejected", f"{reason} Map one, or set creates = false.")
+            continue
+        # The search lags, so it may miss a product whose creation went unanswered.  The look-up by handle does not.
+        handle = re.sub(r"[^a-z0-9]+", "-", f"{values['title'][:100]} {item.sku[:100]}".lower()).strip("-")
+        taken = reader.api.query(queries.BY_HANDLE, handle=handle)["productByIdentifier"] if handle else None
+        first = taken["variants"]["nodes"][0] if taken else {}
+        if first.get("sku") == item.sku and (event := reader.variants([first["id"]])[0]):
+            item.found(event)
+            continue
+        levels = {stock.location_of(name): values.get(name, 0) for name in (*tracked, *filter(is_stock, values))}
+        product = _product(item.sku, values, levels)
+        if handle and not taken and handle not in handles:
+            handles.add(product.setdefault("handle", handle))
+        calls.append(([item], {"input": product}))
+    if not calls:
+        return []
+    asked, created = reader.variant_queries, []
+    for (item,), payload in product_set(asked.by_id.fields).run(reader.api, calls):
+        item.found(variant_from_node(payload["product"]["variants"]["nodes"][0], asked.shape))
+        created.append(item)
+    return created
+
+
+def _product(sku: str, values: Node, levels: dict[str, int]) -> Node:
+    variant: Node = {"sku": sku, "optionValues": [{"optionName": "Title", "name": "Default Title"}]}
+    variant |= variant_input(values) | {"inventoryItem": {"tracked": bool(levels)}}
+    if levels:
+        variant["inventoryQuantities"] = [
+            {"locationId": gid("Location", location), "name": "available", "quantity": level}
+            for location, level in levels.items()
+        ]
+    options = [{"name": "Title", "values": [{"name": "Default Title"}]}]
+    return product_input(values) | {"tags": values.get("tags", []), "productOptions": options, "variants": [variant]}

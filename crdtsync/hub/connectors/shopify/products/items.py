@@ -1,0 +1,127 @@
+"""The write of one variant: its values in the shop's form, and what has to change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors.shopify.api import Node
+from crdtsync.hub.connectors.shopify.mutations import INPUTS_MAX, Task
+from crdtsync.hub.connectors.shopify.records import PRODUCT_FIELDS, VARIANT_FIELDS, WRITABLE, canonical, gid
+from crdtsync.hub.connectors.shopify.usage import METAFIELD_ROOTS
+
+STOCK_MAX = 1_000_000_000
+STATUSES = ("active", "archived", "draft", "unlisted")
+LEVEL = "levels."  # with a location's id, the name of a level among the flat fields
+
+
+def flat(data: Node) -> Node:
+    """A variant's data with each of its `levels` as a field of its own, and without its metafields."""
+    levels = data.get("levels") if isinstance(data.get("levels"), dict) else {}
+    values = {name: value for name, value in data.items() if name not in ("levels", *METAFIELD_ROOTS)}
+    return values | {f"{LEVEL}{location}": level for location, level in (levels or {}).items()}
+
+
+def is_stock(name: str) -> bool:
+    return name == "stock" or name.startswith(LEVEL)
+
+
+def _canonical(name: str, value: Any) -> Any:
+    return canonical("stock" if is_stock(name) else name, value)
+
+
+def checked(values: Node) -> Node:
+    """Flat values in canonical form.  Raises ValueError for one that would make Shopify refuse a whole request."""
+    forms = {}
+    for name, value in values.items():
+        if name not in WRITABLE and not is_stock(name):
+            raise ValueError(f"{name!r} cannot be written to Shopify. These can: {', '.join(WRITABLE)}.")
+        try:
+            forms[name] = form = _canonical(name, value)
+            valid = not name.endswith("price") or form is None or form.is_finite()
+        except (ValueError, ArithmeticError):
+            valid = False
+        if not valid or (is_stock(name) and abs(form) > STOCK_MAX) or (name in ("title", "price") and form is None):
+            raise ValueError(f"{value!r} is not a valid {name} in Shopify.")
+        if name == "status" and form not in STATUSES:
+            raise ValueError(f"{value!r} is not a status in Shopify. Use one of {', '.join(STATUSES)}.")
+        if name == "tags" and len(form) > INPUTS_MAX:
+            raise ValueError(f"Shopify allows {INPUTS_MAX} tags on a product, not {len(form)}.")
+    return forms
+
+
+def product_input(values: Node) -> Node:
+    given = {name: values[key] or "" for key, name in PRODUCT_FIELDS.items() if key in values}
+    return {name: value.upper() if name == "status" else value for name, value in given.items()}
+
+
+def variant_input(values: Node) -> Node:
+    return {name: values[key] for key, name in VARIANT_FIELDS.items() if key in values}
+
+
+@dataclass(eq=False)
+class Item(Task):
+    sku: str
+    id: str = ""  # of the variant; empty if there is none
+    before: Node = field(default_factory=dict)  # flat, as are the next two
+    changes: Node = field(default_factory=dict)
+    stored: Node = field(default_factory=dict)  # the wanted values, in the form in which Shopify had them
+    metafields: dict[tuple[str, str, str], Any] = field(default_factory=dict)  # likewise, by their paths
+
+    @property
+    def product(self) -> str:
+        return gid("Product", self.before["product_id"])
+
+    def found(self, event: Event) -> None:
+        self.id, self.before, self.result.event = event.ref, flat(event.data), event
+
+    def plan(self) -> None:
+        """Decide what to change."""
+        try:
+            values = checked(flat(self.write.changed))
+        except ValueError as error:
+            self.fail("rejected", str(error))
+            return
+        for name, value in values.items():
+            if name not in self.before:
+                if value or name == "stock":  # a location that does not stock the variant has none of it
+                    place = f"location {name.removeprefix(LEVEL)}" if name != "stock" else "the location"
+                    self.fail("rejected", f"Shopify does not track the stock of {self.sku!r} at {place}. Turn that on.")
+            elif is_stock(name) and self._is_unseen(name):  # even if a sale has made it the wanted level
+                self.fail("stale", "The stock was changed in Shopify.")
+            elif value == self.before[name]:
+                self.stored[name] = value
+            elif self._is_unseen(name):
+                self.fail("stale", f"The {name} was changed in Shopify.")
+            else:
+                self.changes[name] = value
+
+    def is_overtaken(self, data: Node) -> bool:
+        """Whether the variant no longer has what was written.  Shopify ignores the case of tags."""
+        now, changes = flat(data), self.changes
+        return (
+            any(_canonical(name, value) != now.get(name) for name, value in self.stored.items())
+            or any(value != now.get(name) for name, value in changes.items() if is_stock(name))
+            or ("tags" in changes and set(map(str.lower, changes["tags"])) != set(map(str.lower, now["tags"])))
+            or any(
+                data.get(root, {}).get(namespace, {}).get(key, value) != value
+                for (root, namespace, key), value in self.metafields.items()
+            )
+        )
+
+    def _is_unseen(self, name: str) -> bool:
+        """Whether the shop's value is not the one that the hub last saw."""
+        known = flat(self.write.known)
+        try:
+            return name in known and _canonical(name, known[name]) != self.before[name]
+        except (ValueError, ArithmeticError):
+            return False
+
+
+def by_product(items: Iterable[Item]) -> dict[str, list[Item]]:
+    groups: dict[str, list[Item]] = {}
+    for item in items:
+        groups.setdefault(item.product, []).append(item)
+    return groups

@@ -1,0 +1,60 @@
+"""What a system's flows use of a shop.  Nothing else is read, so the app needs no further scopes or query points."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from crdtsync.hub import expressions
+from crdtsync.hub.connectors.shopify.metafields import Name
+from crdtsync.hub.spec import Flow
+
+METAFIELD_ROOTS = ("metafields", "variant_metafields")
+
+
+def path_of(expression: str) -> tuple[str, ...]:
+    """The names in a plain path.  Any other expression has none."""
+    try:
+        return expressions.plain_path(expression) or ()
+    except ValueError:  # the hub reports that with its line
+        return ()
+
+
+def written_paths(flow: Flow) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """The fields that a flow writes, each with its path in the shop."""
+    if flow.outbound:
+        yield from ((name, path_of(path)) for name, path in flow.map.items() if name not in flow.read_only)
+
+
+def writes_stock(flow: Flow) -> bool:
+    return any(path[:1] in (("stock",), ("levels",)) for _, path in written_paths(flow))
+
+
+def _takes_stock(flow: Flow) -> bool:
+    """Whether Shopify's level becomes the hub's, instead of being compared with a ledger."""
+    names = [name for name, path in flow.map.items() if path_of(path)[:1] in (("stock",), ("levels",))]
+    ledgers = {name for name, field in flow.fields.items() if field.merge == "ledger"}
+    return flow.inbound and any(flow.counts or name not in ledgers for name in names if name not in flow.write_only)
+
+
+class Usage:
+    def __init__(self, flows: Sequence[Flow]) -> None:
+        self._flows = [flow for flow in flows if not flow.movements]
+        products = [flow for flow in self._flows if flow.resource == "products"]
+        self.inbound = {flow.resource for flow in flows if flow.inbound}
+        self.movements = any(flow.movements for flow in flows)
+        self.order_records = any(flow.resource == "orders" for flow in self._flows)
+        self.levels = sorted({path[1] for path in self._paths("products", "levels") if len(path) == 2})
+        self.all_levels = ("levels",) in self._paths("products", "levels")
+        # A level that comes from elsewhere includes the units that Shopify holds back, which must not be offered.
+        self.adds_held = any(map(writes_stock, products)) and not any(map(_takes_stock, products))
+        self.product_metafields = self._metafields("products", "metafields")
+        self.variant_metafields = self._metafields("products", "variant_metafields")
+        self.order_metafields = self._metafields("orders", "metafields")
+        self.customer_metafields = self._metafields("customers", "metafields")
+
+    def _paths(self, resource: str, root: str) -> set[tuple[str, ...]]:
+        paths = (path_of(path) for flow in self._flows if flow.resource == resource for path in flow.map.values())
+        return {path for path in paths if path[:1] == (root,)}
+
+    def _metafields(self, resource: str, root: str) -> list[Name]:
+        return sorted({Name(*path[1:3]) for path in self._paths(resource, root) if len(path) >= 3})
