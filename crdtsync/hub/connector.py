@@ -14,6 +14,8 @@ letters and metrics are the hub's.  A connector overrides the methods that its s
 | `write`      | apply a batch and report on each item                                             |
 | `data_epoch` | tell when a target has lost its data                                              |
 
+`complete_webhooks` can read what a webhook leaves open, before the hub applies it.
+
 A database also has `catalogue`, which describes and creates tables, and `transaction`, which joins writes.
 
 Methods block.  The hub makes one instance for each of its threads, so a connector needs no locks.  After an exception
@@ -369,6 +371,13 @@ class Connector:
     def receive(self, request: Request) -> Receipt:
         """Verify and translate a webhook.  It runs on the server's event loop, so it must not do I/O."""
         raise NotImplementedError
+
+    def complete_webhooks(self, events: list[Event]) -> list[Event]:
+        """The events of stored webhooks, just before they are applied.  Unlike `receive`, it may read the system.
+
+        Override it to replace or drop events that a webhook leaves in doubt.  If it raises Unavailable, they wait.
+        """
+        return events
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         """All records of a flow's resource, in bounded memory, from a stored position or None."""

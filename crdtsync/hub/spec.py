@@ -106,6 +106,7 @@ class Movements(Table, omit_defaults=True):
     record: str = ""  # the system's aliases of the records that may hold a line's stock, most specific first
     returns: str = ""  # a line's list of {amount, at}: units that went back into stock.  `amount` is net of them
     location: str = ""  # the system's id or name of the place whose stock a line moves
+    trashed: str = ""  # evaluated on a deleted document: whether it comes with its lines, and they still count
 
 
 class Flow(Table):

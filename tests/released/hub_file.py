@@ -24,7 +24,7 @@ HUB_TABLES = {
     "flows": spec.Flow,
     "flows.movements": spec.Movements,
 }
-LATER_MOVEMENT_KEYS = {"record", "returns", "location"}
+LATER_MOVEMENT_KEYS = {"record", "returns", "location", "trashed"}
 # A connector's defaults depend on the rest of the flow.
 FLOWS = {
     "in": {"direction": "in"},

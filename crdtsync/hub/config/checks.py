@@ -204,7 +204,8 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
         if flow.direction != "in" or movements.field not in fields or fields[movements.field].merge != "ledger":
             yield (*keys, "movements"), '`movements` needs direction = "in" and a field with merge = "ledger".'
         of_lines = (movements.document, movements.lines, movements.id, movements.amount, movements.at)
-        for path in filter(None, (*of_lines, movements.record, movements.returns, movements.location)):
+        optional = (movements.record, movements.returns, movements.location, movements.trashed)
+        for path in filter(None, (*of_lines, *optional)):
             yield from _attempt((*keys, "movements"), expressions.getter, path)
 
 

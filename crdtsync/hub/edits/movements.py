@@ -15,7 +15,7 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import state
+from crdtsync.hub import expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits.documents import Document, DocumentReader, Line, Return
 from crdtsync.hub.edits.line_records import LineRecords, is_deleted
@@ -53,19 +53,21 @@ class MovementReader:
     def __init__(self, route: Route, routes: Sequence[Route], spec: Movements, fold_after: float) -> None:
         """`routes` are those of all flows."""
         self._route, self._flow, self._spec, self._fold_after = route, route.flow, spec, fold_after
+        self._is_trashed = expressions.predicate(spec.trashed) if spec.trashed else lambda _: False
         self._documents = DocumentReader(spec, route.mapper)
         self._records = LineRecords(route, routes, [spec.field])
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Post what has changed.  Raises Invalid."""
         flow, arrival, event = self._flow, reading.arrival, reading.arrival.event
-        if event.erase or (event.deleted and not flow.deletes):
+        is_gone = event.deleted and (flow.deletes or not self._is_trashed(event.data))
+        if event.erase or (is_gone and not flow.deletes):
             return reading.finding("ignored")
-        filtered = not event.deleted and not self._route.mapper.matches(event.data)
+        filtered = not is_gone and not self._route.mapper.matches(event.data)
         undated = arrival.origin.baseline and flow.name in arrival.origin.filling and event.time is None
         try:
             when = LONG_AGO if undated else arrival.time
-            document = self._documents.read(event.data, when, empty=event.deleted or filtered)
+            document = self._documents.read(event.data, when, empty=is_gone or filtered)
         except Invalid:
             if filtered:
                 return reading.finding("filtered")

@@ -194,7 +194,7 @@ class TwoWay:
             spellings.created([item.write.key for item, _ in answered])
             has_spellings = spellings.any
             for item, result in answered:
-                event = result.event if result.status == "ok" else None
+                event = result.event  # a creation that was refused in part, or repeated, has a row as well
                 if event is not None and (has_spellings or not self._settled.kept_its_key(item, event)):
                     spellings.learn_from(item.write.key, event)
 
@@ -208,10 +208,10 @@ class TwoWay:
         if result.status == "retry":
             self._store_link(record, link.unanswered(route.rules))
             return
-        link.refused = self._refused(record, link, item.intent, result)
+        after = self._snapshot(record.key, event, link.known | item.values)
+        link.refused = self._refused(record, link, item.intent, result, after or {})
         if result.status != "ok" or not link.refused:
             self.failures.note(work, item, result, attempts)
-        after = self._snapshot(record.key, event, link.known | item.values)
         when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or item.intent, result.status == "ok"
@@ -222,11 +222,17 @@ class TwoWay:
         if record.merged.erased:
             record.links[route.link_prefix] = link.erased()
 
-    def _refused(self, record: Record, link: Link, intent: Intent, result: Result) -> Snapshot:
-        """The values that are not sent again.  They must not hold up the record's other fields, such as stock."""
-        sent, wanted = intent.values, record.merged.values
+    def _refused(self, record: Record, link: Link, intent: Intent, result: Result, after: Snapshot) -> Snapshot:
+        """The values that are not sent again.  They must not hold up the record's other fields, such as stock.
+
+        A value that the system shows `after` the write is not among them: it has taken that part.
+        """
+        wanted = record.merged.values
+        sent = {name: value for name, value in intent.values.items() if after.get(name, UNKNOWN) != value}
         refused = {
-            name: value for name, value in link.refused.items() if name not in sent and wanted.get(name) == value
+            name: value
+            for name, value in link.refused.items()
+            if name not in intent.values and wanted.get(name) == value and after.get(name, UNKNOWN) != value
         }
         if result.status != "rejected":
             return refused
