@@ -69,9 +69,14 @@ class WebhookSender:
             self._duplicate, self._reorder, self._lose, self._random = duplicate, reorder, lose, random.Random(seed)
 
     def send(
-        self, build: Callable[[], Message | None], *, done: Callable[[int], None] | None = None, retries: int = 0
+        self,
+        build: Callable[[], Message | None],
+        *,
+        done: Callable[[int], None] | None = None,
+        retries: int = 0,
+        delay: float = 0,
     ) -> None:
-        """Queue a webhook, unless `url` is None.
+        """Queue a webhook for `delay` seconds, unless `url` is None.
 
         `build` runs once, when the webhook's turn comes, and may return None to send nothing.  `done` gets the status
         of each attempt, or 0 if there was no response.  An attempt without a 2xx status is repeated `retries` times.
@@ -79,10 +84,15 @@ class WebhookSender:
         with self._changed:
             if self.url is None or self._closed:
                 return
-            self._put(0, _Delivery(build, done, retries))
+            self._put(delay, _Delivery(build, done, retries))
             while len(self._threads) < SENDERS:
                 self._threads.append(threading.Thread(target=self._run, name="webhook sender", daemon=True))
                 self._threads[-1].start()
+
+    def wait(self) -> None:
+        """Return once no webhook is queued or in flight."""
+        while self.pending and not self._closed:
+            time.sleep(0.001)
 
     def close(self) -> None:
         with self._changed:
@@ -204,6 +214,7 @@ class StandIn:
         self.webhooks = WebhookSender()
         self.down = False  # while true, the API answers 503
         self.writes = 0  # through the API
+        self._answers_to_lose = 0
         self._server = _Server(port, self._respond)
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.02,), name="stand-in", daemon=True)
         self.url = f"http://127.0.0.1:{self._server.server_port}"
@@ -238,15 +249,25 @@ class StandIn:
         """Set the probability that a webhook is sent twice, is overtaken by later ones, or is lost."""
         self.webhooks.faults(duplicate, reorder, lose, seed)
 
+    def lose_answers(self, count: int) -> None:
+        """Apply the next `count` requests that write, and answer each with 503."""
+        with self.lock:
+            self._answers_to_lose = count
+
     def handle(self, request: Request) -> Response:
         """Answer a request to the API.  It runs with `lock` held."""
         raise NotImplementedError
 
     def _respond(self, request: Request) -> Response:
+        unavailable = Response(503, b"Service Unavailable", {"Content-Type": "text/plain"})
         if self.down:
-            return Response(503, b"Service Unavailable", {"Content-Type": "text/plain"})
+            return unavailable
         with self.lock:
+            writes = self.writes
             response = self.handle(request)
+            if self._answers_to_lose and self.writes > writes:
+                self._answers_to_lose -= 1
+                return unavailable
             if not isinstance(response.body, bytes):
                 response.body = json.dumps(response.body).encode()
         return response

@@ -1,4 +1,4 @@
-"""The data of the WooCommerce stand-in, and the rules by which it changes."""
+"""The products and customers of the WooCommerce stand-in, and the rules by which they change."""
 
 from __future__ import annotations
 
@@ -6,31 +6,33 @@ import itertools
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from datetime import timedelta, timezone, tzinfo
+from decimal import Decimal, InvalidOperation
 from typing import Any
 
-TEXT_FIELDS = ("name", "sku", "status", "regular_price", "sale_price", "description", "short_description", "weight")
+from crdtsync.testing.woocommerce import forms
+from crdtsync.testing.woocommerce.posts import ApiError, Post, Table
+
+FORMS: dict[str, Callable[[Any], Any]] = {
+    "name": lambda name: forms.post_text(str(name)).strip(),
+    "sku": lambda sku: forms.plain_text(str(sku)),
+    "description": lambda text: forms.post_text(str(text)),
+    "short_description": lambda text: forms.post_text(str(text)),
+    "regular_price": forms.decimal,
+    "sale_price": forms.decimal,
+    "weight": forms.decimal,
+    "stock_quantity": forms.whole,
+    "manage_stock": bool,
+    "backorders": str,
+    "status": str,
+    "type": str,
+}
 
 
-class ApiError(Exception):
-    """An error as the REST API reports it."""
-
-    def __init__(self, status: int, code: str, message: str) -> None:
-        super().__init__(message)
-        self.status = status
-        self.body = {"code": code, "message": message, "data": {"status": status}}
-
-
-@dataclass(slots=True, kw_only=True)
-class Post:
-    id: int
-    status: str = "publish"
-    created: int = 0
-    modified: int = 0
-
-
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, eq=False)
 class Product(Post):
-    name: str = "Product"  # of a variation: its option
+    type: str = "simple"  # or variable, variation, grouped, external
+    name: str = "Product"  # HTML.  Of a variation: its options
     sku: str = ""
     regular_price: str = ""
     sale_price: str = ""
@@ -39,6 +41,7 @@ class Product(Post):
     weight: str = ""
     manage_stock: bool = False
     stock_quantity: int | None = None
+    backorders: str = "no"
     parent: Product | None = None
     variations: dict[int, Product] = field(default_factory=dict)
 
@@ -47,106 +50,155 @@ class Product(Post):
         """The product whose stock a sale of this one reduces."""
         return self if self.manage_stock else self.parent.stock_holder if self.parent else None
 
-
-@dataclass(slots=True)
-class Line:
-    id: int
-    product: Product
-    quantity: int
-    price: str
-    reduced: int = 0
-    restocked: int = 0
+    @property
+    def lists(self) -> tuple[str, ...]:
+        if self.parent:
+            return ()
+        return ("trash",) if self.status == "trash" else ("any", self.type)
 
 
-@dataclass(slots=True, kw_only=True)
-class Order(Post):
-    lines: list[Line]
-    refunds: tuple[int, ...] = ()
-
-
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, eq=False)
 class Customer(Post):
-    email: str
-    first_name: str
-    last_name: str
+    email: str = ""
+    first_name: str = ""
+    last_name: str = ""
+    phone: str = ""
+    role: str = "customer"
 
 
 class Shop:
-    """Products, orders and customers.  `notify(topic, id)` is called for every change that fires a webhook."""
+    """`notify(topic, id)` is called for every change that fires a webhook."""
 
     def __init__(self, notify: Callable[[str, int], None]) -> None:
         self.notify = notify
-        self.ids = itertools.count(10)
-        self.posts: dict[str, dict[int, Any]] = {"product": {}, "order": {}, "customer": {}}  # oldest change first
-        self.skus: dict[str, Product] = {}  # not those in the trash, whose SKUs are free
+        self.ids, self.user_ids = itertools.count(10), itertools.count(2)  # user 1 is the site's owner
+        self.posts = {"product": Table(), "order": Table(), "customer": Table()}
+        self.skus: dict[str, Product] = {}  # not those in the trash
+        self.emails: dict[str, Customer] = {}  # in lower case
+        self._holders: dict[str, list[Product]] = {}  # by SKU in lower case, with those in the trash
         self.variations_touch_parent = True
+        self.time_zone: tzinfo = timezone(timedelta(hours=-3))  # not UTC, so that a client which confuses them fails
+
+    def now(self) -> int:
+        return int(time.time())
+
+    def touch(self, kind: str, post: Post) -> None:
+        """Give a post the present time, without a webhook."""
+        post.modified = self.now()
+        post.created = post.created or post.modified
+        self.posts[kind].put(post)
 
     def save(self, kind: str, post: Post, event: str = "updated") -> None:
-        post.modified = int(time.time())
-        post.created = post.created or post.modified
-        self.posts[kind].pop(post.id, None)
-        self.posts[kind][post.id] = post
+        self.touch(kind, post)
         self.notify(f"{kind}.{event}", post.id)
         if isinstance(post, Product) and post.parent and self.variations_touch_parent:
-            self.save(kind, post.parent)
+            self.touch(kind, post.parent)
 
-    def create(self, fields: Mapping[str, Any], parent: Product | None = None) -> Product:
-        product = Product(id=next(self.ids), parent=parent)
-        self._assign(product, fields)
+    # -- products
+
+    def with_sku(self, sku: str) -> list[Product]:
+        """The database ignores case.  Products in the trash are among them."""
+        return self._holders.get(sku.lower(), [])
+
+    def create(self, fields: Mapping[str, Any], parent: Product | None = None, *, by_api: bool = False) -> Product:
+        product = Product(id=0, parent=parent, type="variation" if parent else "simple")
+        values = self._checked(product, fields)
+        product.id = next(self.ids)
+        if by_api and not parent and self.with_sku(sku := values.get("sku", "")):
+            message = f"The SKU {sku} is already present in the lookup table"
+            raise ApiError(400, "woocommerce_rest_product_not_created", message)
+        self.store(product, **values)
         if parent:
             parent.variations[product.id] = product
+            self.store(parent, type="variable")
+            self.posts["product"].put(parent)
         self.save("product", product, "created")
         return product
 
     def update(self, product: Product, fields: Mapping[str, Any]) -> None:
         """Save the product and fire its webhook, even if nothing changes."""
-        self._assign(product, {k: v for k, v in fields.items() if k != "name" or not product.parent})
+        ignored = ("name", "type") if product.parent else ()
+        self.store(product, **self._checked(product, {k: v for k, v in fields.items() if k not in ignored}))
         self.save("product", product)
 
-    def _assign(self, product: Product, fields: Mapping[str, Any]) -> None:
-        quantity = fields.get("stock_quantity", product.stock_quantity)
-        invalid = [name for name in TEXT_FIELDS if not isinstance(fields.get(name, ""), str)]
-        if invalid := invalid + ([] if isinstance(quantity, int | None) else ["stock_quantity"]):
-            raise ApiError(400, "rest_invalid_param", f"Invalid parameter(s): {', '.join(invalid)}")
-        if "sku" in fields and self.skus.get(fields["sku"], product) is not product:
-            raise ApiError(400, "product_invalid_sku", "Invalid or duplicated SKU.")
+    def _checked(self, product: Product, fields: Mapping[str, Any]) -> dict[str, Any]:
+        """The fields in their stored forms.  A null is ignored."""
+        values = {name: FORMS[name](value) for name, value in fields.items() if name in FORMS and value is not None}
+        sku = values.get("sku", "")
+        for other in self.with_sku(sku):
+            if other is not product and other.status != "trash":
+                details = {"resource_id": other.id, "unique_sku": f"{sku}-1"}
+                raise ApiError(400, "product_invalid_sku", "Invalid or duplicated SKU.", **details)
+        return values
+
+    def store(self, product: Product, **values: Any) -> None:
+        """Set fields as an import into the database would: unchecked, and without a new date or a webhook."""
         self._release_sku(product)
-        for name in fields.keys() & TEXT_FIELDS:
-            setattr(product, name, fields[name])
-        product.manage_stock = bool(fields.get("manage_stock", product.manage_stock))
-        product.stock_quantity = (quantity or 0) if product.manage_stock else None
-        if product.sku and product.status != "trash":
-            self.skus[product.sku] = product
+        for name, value in values.items():
+            setattr(product, name, value)
+        product.stock_quantity = (product.stock_quantity or 0) if product.manage_stock else None
+        if product.type in ("variable", "grouped"):
+            product.regular_price = product.sale_price = ""
+        if product.sale_price and _amount(product.sale_price) >= _amount(product.regular_price):
+            product.sale_price = ""
+        if product.sku:
+            self._holders.setdefault(product.sku.lower(), []).append(product)
+            if product.status != "trash":
+                self.skus.setdefault(product.sku, product)
 
     def _release_sku(self, product: Product) -> None:
+        holders = self.with_sku(product.sku)
+        if product in holders:
+            holders.remove(product)
         if self.skus.get(product.sku) is product:
             del self.skus[product.sku]
+            for twin in holders:
+                if twin.status != "trash":
+                    self.skus.setdefault(twin.sku, twin)
 
     def set_trashed(self, product: Product, trashed: bool) -> None:
+        """Its variations go with it, each with webhooks of its own."""
         for each in (product, *product.variations.values()):
-            self._assign(each, {"status": "trash" if trashed else "publish"})
-        self.save("product", product, "deleted" if trashed else "restored")
+            self.store(each, status="trash" if trashed else "publish")
+            if not trashed:
+                self.notify("product.updated", each.id)
+            self.save("product", each, "deleted" if trashed else "restored")
 
     def purge(self, product: Product) -> None:
         """Delete permanently, which fires no webhook."""
         for each in (product, *product.variations.values()):
             self._release_sku(each)
-            del self.posts["product"][each.id]
+            self.posts["product"].remove(each)
         if product.parent:
             del product.parent.variations[product.id]
 
-    def set_status(self, order: Order, status: str, event: str = "updated") -> None:
-        order.status = status
-        for line in order.lines:
-            if status in ("processing", "on-hold", "completed") and not (line.reduced or line.restocked):
-                self.move_stock(line, line.quantity)
-            elif status in ("cancelled", "pending"):
-                self.move_stock(line, -line.reduced)
-        self.save("order", order, event)
+    # -- customers
 
-    def move_stock(self, line: Line, units: int) -> None:
-        if units and (holder := line.product.stock_holder):
-            line.reduced += units
-            holder.stock_quantity = (holder.stock_quantity or 0) - units
-            if holder.id in self.posts["product"]:
-                self.save("product", holder)
+    def save_customer(self, customer: Customer | None, fields: Mapping[str, Any]) -> Customer:
+        """With None, create one."""
+        email = fields.get("email", customer.email if customer else "")
+        if "@" not in email:
+            raise ApiError(400, "rest_invalid_param", "Invalid parameter(s): email")
+        if self.emails.get(email.lower(), customer) is not customer:
+            code = "woocommerce_rest_customer_invalid_email" if customer else "registration-error-email-exists"
+            raise ApiError(400, code, "An account is already registered with this email address.")
+        saved = customer or Customer(id=next(self.user_ids))
+        self.emails.pop(saved.email.lower(), None)
+        saved.email, self.emails[email.lower()] = email, saved
+        saved.first_name = forms.plain_text(fields.get("first_name", saved.first_name))
+        saved.last_name = forms.plain_text(fields.get("last_name", saved.last_name))
+        saved.phone = fields.get("billing", {}).get("phone", saved.phone)
+        self.save("customer", saved, "updated" if customer else "created")
+        return saved
+
+    def delete_customer(self, customer: Customer) -> None:
+        del self.emails[customer.email.lower()]
+        self.posts["customer"].remove(customer)
+        self.notify("customer.deleted", customer.id)
+
+
+def _amount(text: str) -> Decimal:
+    try:
+        return Decimal(text)
+    except InvalidOperation:
+        return Decimal(0)

@@ -1,44 +1,58 @@
-"""The WooCommerce stand-in as a test sees it: what shoppers and staff do, and the webhooks that follow."""
+"""The WooCommerce stand-in as a test sees it: what shoppers and staff do, and what the shop then has."""
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import hmac
-import json
+import html
+import re
 import secrets
-import time
 from collections.abc import Iterable, Mapping
+from contextlib import AbstractContextManager
 from decimal import Decimal
-from functools import partial
 from typing import Any
 
 from crdtsync.testing.webhooks import Message, Request, Response, StandIn, post
-from crdtsync.testing.woocommerce import shapes
-from crdtsync.testing.woocommerce.api import Api, Key, Webhook
-from crdtsync.testing.woocommerce.shop import ApiError, Customer, Line, Order, Shop
+from crdtsync.testing.woocommerce import forms
+from crdtsync.testing.woocommerce.api import Api, Key
+from crdtsync.testing.woocommerce.hooks import Hooks, ping
+from crdtsync.testing.woocommerce.orders import Line, Order, Orders
+from crdtsync.testing.woocommerce.shop import Product, Shop
 
 KINDS, EVENTS = ("product", "order", "customer"), ("created", "updated", "deleted")
-TOPICS = (*(f"{kind}.{event}" for kind in KINDS for event in EVENTS), "product.restored")
-FAILURES_TO_DISABLE = 7
+TOPICS = (*(f"{kind}.{event}" for kind in KINDS for event in EVENTS), "product.restored", "order.restored")
+ADDRESS = {"address_1": "1 Example Road", "city": "Springfield", "state": "CA", "postcode": "90001", "country": "US"}
+GUEST = {"first_name": "Ada", "last_name": "Example", "email": "ada@shop.example", "phone": "5550100", **ADDRESS}
+# How the connector marks what it has written to an order.
+SHIPMENT = "_crdtsync_shipment_"
+NOTE_MARK = re.compile(r"<!-- crdtsync (\w+) .*?-->")
 
 Price = Decimal | str | float
 
 
 class WooCommerceStandIn(StandIn):
-    """A shop on loopback, for use in a `with` block.  A SKU or order id that it lacks raises KeyError.
+    """A shop on loopback, for use in a `with` block.  A SKU or an id that it lacks raises KeyError.
 
     `permissions` are those of its API key: "read", "write" or "read_write".  `topics` are the webhooks to send.
+    `order_storage` is "hpos" or "posts".
     """
 
-    def __init__(self, *, port: int = 0, permissions: str = "read_write", topics: Iterable[str] = TOPICS) -> None:
+    def __init__(
+        self,
+        *,
+        port: int = 0,
+        permissions: str = "read_write",
+        topics: Iterable[str] = TOPICS,
+        order_storage: str = "hpos",
+    ) -> None:
+        self._hooks = Hooks(self, lambda kind, number: self._api.read(kind, number))
+        for topic in topics:
+            self._hooks.add(topic)
+        self.shop = Shop(self._hooks.notify)
+        self._orders = Orders(self.shop, order_storage)
         super().__init__(port=port)
-        self.webhook_secret = secrets.token_hex(16)
-        self.shop = Shop(self._notify)
-        self._hooks = {topic: Webhook(n, topic) for n, topic in enumerate(topics, 1)}
-        self._queued: set[tuple[str, int]] = set()
+        self.money_moved = 0  # the refunds, captures and voids that requests to the API have caused
+        self.plain_permalinks = False  # while true, the API's addresses only redirect
         key = Key(f"ck_{secrets.token_hex(20)}", f"cs_{secrets.token_hex(20)}", permissions)
-        self._api = Api(self.shop, self.url, key, self._hooks.values(), lambda: self.webhook_url)
+        self._api: Api = Api(self, key, self.shop, self._orders, self._hooks)
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -46,42 +60,48 @@ class WooCommerceStandIn(StandIn):
         keys = {"key": self._api.key.key, "key_secret": self._api.key.secret, "webhook_secret": self.webhook_secret}
         return {"type": "woocommerce", "url": self.url, **keys}
 
-    @property
-    def disabled_webhooks(self) -> list[str]:
-        """The topics whose webhooks the shop has disabled after failed deliveries."""
-        return [topic for topic, hook in self._hooks.items() if hook.status == "disabled"]
-
     def handle(self, request: Request) -> Response:
-        before = self._api.writes
+        if self.plain_permalinks:
+            return Response(301, b"", {"Location": f"{self.url}{request.path}/", "Content-Type": "text/html"})
+        before = self._orders.money_moved
         response = self._api.handle(request)
-        self.writes += self._api.writes - before
+        self.money_moved += self._orders.money_moved - before
         return response
 
-    def add_product(self, sku: str, title: str, price: Price, stock: int | None) -> None:
-        """Add a simple product.  With a stock of None, its stock is not managed."""
-        with self.lock:
-            self.shop.create({"sku": sku, **_fields(title, price, stock)})
+    # -- products
 
-    def add_variation(self, parent: str, sku: str, option: str, price: Price, stock: int | None) -> None:
+    def add_product(self, sku: str, title: str, price: Price, stock: int | None, **fields: Any) -> None:
+        """Add a product.  With a stock of None, its stock is not managed.
+
+        `fields` are others of the API: `type`, `description`, `sale_price`, `weight` or `backorders`.
+        """
+        with self.lock:
+            self.shop.create({"sku": sku, **_fields(title, price, stock), **fields})
+
+    def add_variation(self, parent: str, sku: str, option: str, price: Price, stock: int | None, **fields: Any) -> None:
         """Add a variation to the product with the SKU `parent`.  It inherits that SKU if `sku` is empty."""
         with self.lock:
-            self.shop.create({"sku": sku, **_fields(option, price, stock)}, self.shop.skus[parent])
+            self.shop.create({"sku": sku, **_fields(option, price, stock), **fields}, self._product(parent))
 
-    def add_customer(self, email: str, first_name: str = "", last_name: str = "") -> int:
+    def edit(
+        self, sku: str, *, title: str | None = None, price: Price | None = None, stock: int | None = None, **fields: Any
+    ) -> None:
+        """Change a product as the staff would.  `fields` are as for `add_product`."""
         with self.lock:
-            customer = Customer(id=next(self.shop.ids), email=email, first_name=first_name, last_name=last_name)
-            self.shop.save("customer", customer, "created")
-            return customer.id
+            self.shop.update(self._product(sku), _fields(title, price, stock) | fields)
 
-    def edit(self, sku: str, *, title: str | None = None, price: Price | None = None, stock: int | None = None) -> None:
-        """Change a product as the staff would."""
+    def rename(self, sku: str, new_sku: str, *, checked: bool = True) -> None:
+        """Change a SKU.  Without `checked` it may be another product's, as after an import into the database."""
         with self.lock:
-            self.shop.update(self.shop.skus[sku], _fields(title, price, stock))
+            product = self._product(sku)
+            if not checked:
+                self.shop.store(product, sku=new_sku)
+            self.shop.update(product, {"sku": new_sku} if checked else {})
 
     def delete(self, sku: str) -> None:
         """Move a product to the trash.  A variation is deleted permanently, without a webhook."""
         with self.lock:
-            product = self.shop.skus[sku]
+            product = self._product(sku)
             if product.parent:
                 self.shop.purge(product)
             else:
@@ -90,96 +110,185 @@ class WooCommerceStandIn(StandIn):
     def restore(self, sku: str) -> None:
         """Take a product out of the trash."""
         with self.lock:
-            trashed = {each.sku: each for each in self.shop.posts["product"].values() if each.status == "trash"}
+            trashed = {each.sku: each for each in self.shop.with_sku(sku) if each.status == "trash"}
             self.shop.set_trashed(trashed[sku], False)
-
-    def sell(self, quantities: Mapping[str, int], *, status: str = "processing") -> int:
-        """Place an order and return its id.  Stock may go negative."""
-        with self.lock:
-            items = [(self.shop.skus[sku], quantity) for sku, quantity in quantities.items()]
-            lines = [Line(next(self.shop.ids), item, n, item.sale_price or item.regular_price) for item, n in items]
-            order = Order(id=next(self.shop.ids), lines=lines)
-            self.shop.set_status(order, status, "created")
-            return order.id
-
-    def set_status(self, order_id: int, status: str) -> None:
-        with self.lock:
-            self.shop.set_status(self.shop.posts["order"][order_id], status)
-
-    def cancel(self, order_id: int) -> None:
-        """Cancel an order, which returns its stock."""
-        self.set_status(order_id, "cancelled")
-
-    def refund(self, order_id: int, quantities: Mapping[str, int]) -> None:
-        """Refund units of an order and put them back in stock."""
-        with self.lock:
-            order: Order = self.shop.posts["order"][order_id]
-            lines = {line.product.sku: line for line in order.lines}
-            for line, quantity in [(lines[sku], quantity) for sku, quantity in quantities.items()]:
-                units = min(quantity, line.reduced)
-                self.shop.move_stock(line, -units)
-                line.restocked += units
-            order.refunds += (next(self.shop.ids),)
-            self.shop.save("order", order)
 
     def products(self) -> dict[str, dict[str, Any]]:
         """The title, regular price and stock of each product and variation that has a SKU and is not in the trash."""
         with self.lock:
             return {
                 sku: {
-                    "title": item.name,
+                    "title": html.unescape(item.name),
                     "price": Decimal(item.regular_price) if item.regular_price else None,
                     "stock": item.stock_quantity,
                 }
                 for sku, item in self.shop.skus.items()
             }
 
+    def _product(self, sku: str) -> Product:
+        return self.shop.skus.get(sku) or self.shop.skus[forms.plain_text(sku)]
+
+    # -- customers
+
+    def add_customer(self, email: str, first_name: str = "", last_name: str = "") -> int:
+        with self.lock:
+            return self.shop.save_customer(None, {"email": email, "first_name": first_name, "last_name": last_name}).id
+
+    def customers(self) -> list[dict[str, Any]]:
+        """The `id`, `email`, `first_name` and `last_name` of each customer."""
+        with self.lock:
+            return [
+                {"id": number, "email": each.email, "first_name": each.first_name, "last_name": each.last_name}
+                for number, each in sorted(self.shop.posts["customer"].items())
+            ]
+
+    # -- orders
+
+    def sell(
+        self,
+        quantities: Mapping[str, int],
+        customer: int | None = None,
+        *,
+        status: str = "processing",
+        payment: str = "paypal",
+    ) -> int:
+        """Place an order and return its id.  Stock may go negative.  Without `customer`, a guest buys.
+
+        `payment` is "paypal", "bacs", "cheque" or "cod".  Any other is a gateway that captures the payment when the
+        order is completed, and refunds it when the order is cancelled.
+        """
+        with self.lock:
+            items = [(self._product(sku), quantity) for sku, quantity in quantities.items()]
+            billing = GUEST
+            if customer is not None:
+                buyer = self.shop.posts["customer"][customer]
+                billing = ADDRESS | {name: getattr(buyer, name) for name in GUEST.keys() - ADDRESS.keys()}
+            details = {"billing": billing, "customer_id": customer or 0, "payment_method": payment}
+            return self._orders.place(items, status, checkout=True, **details).id
+
+    def set_status(self, order_id: int, status: str) -> None:
+        with self.lock:
+            self._orders.set_status(self._order(order_id), status)
+
+    def cancel(self, order_id: int) -> None:
+        """Cancel an order, which returns its stock."""
+        self.set_status(order_id, "cancelled")
+
+    def refund(self, order_id: int, quantities: Mapping[str, int], *, restock: bool = True) -> None:
+        """Refund units of an order, and put them back in stock unless `restock` is false."""
+        with self.lock:
+            order = self._order(order_id)
+            lines = self._lines(order, quantities)
+            amount = sum((line.total / line.quantity * units for line, units in lines.items()), Decimal(0))
+            self._orders.refund(order, lines, min(round(amount, 2), order.refundable), restock=restock)
+
+    def edit_order(self, order_id: int, quantities: Mapping[str, int], *, keep_total: bool = False) -> None:
+        """Change the quantities of an order's lines.  0 removes a line."""
+        with self.lock:
+            order = self._order(order_id)
+            changes = [
+                (line, units, line.total if keep_total else round(line.total / line.quantity * units, 2))
+                for line, units in self._lines(order, quantities).items()
+            ]
+            self._orders.edit(order, changes)
+
+    def delete_order(self, order_id: int, *, permanently: bool = False) -> None:
+        """Move an order to the trash, or delete it for good.  Neither returns its stock."""
+        with self.lock:
+            (self._orders.purge if permanently else self._orders.trash)(self._order(order_id))
+
+    def restore_order(self, order_id: int) -> None:
+        """Take an order out of the trash."""
+        with self.lock:
+            self._orders.restore(self._order(order_id))
+
+    def order_status(self, order: int) -> str:
+        """One of "open", "shipped" and "cancelled"."""
+        with self.lock:
+            found = self._order(order)
+            if found.status == "completed" or (found.status == "refunded" and found.completed):
+                return "shipped"
+            return "cancelled" if found.status in ("cancelled", "refunded", "trash") else "open"
+
+    def shipments(self, order: int | None = None) -> list[dict[str, Any]]:
+        """The shipments that a hub has written to one order or to all.
+
+        Each has `order`, `carrier`, `tracking_number`, and `lines` as {SKU: quantity}.
+        """
+        with self.lock:
+            orders = self.shop.posts["order"].values() if order is None else [self._order(order)]
+            return [
+                _shipment(each, value)
+                for each in orders
+                for key, value in each.meta.items()
+                if key.startswith(SHIPMENT)
+            ]
+
+    def notes(self, order: int, *, everything: bool = False) -> list[str]:
+        """The texts of the notes that were written through the API, oldest first.
+
+        Those that only announce a shipment or a cancellation are left out, unless you ask for `everything`.
+        """
+        with self.lock:
+            texts = [note.text for note in reversed(self._order(order).notes)]
+        wanted = (text for text in texts if everything or set(NOTE_MARK.findall(text)) <= {"note"})
+        return [html.unescape(NOTE_MARK.sub("", text)) for text in wanted]
+
+    def _order(self, number: int) -> Order:
+        order: Order = self.shop.posts["order"][number]
+        return order
+
+    def _lines(self, order: Order, quantities: Mapping[str, int]) -> dict[Line, int]:
+        lines = {line.product.sku: line for line in order.lines}
+        return {lines[sku]: quantity for sku, quantity in quantities.items()}
+
+    # -- webhooks
+
+    @property
+    def webhook_secret(self) -> str:
+        return self._hooks.secret
+
+    @webhook_secret.setter
+    def webhook_secret(self, secret: str) -> None:
+        self._hooks.secret = secret
+
+    @property
+    def webhook_delay(self) -> float:
+        """The seconds for which a webhook waits in the shop's queue.  It is built when it is sent."""
+        return self._hooks.delay
+
+    @webhook_delay.setter
+    def webhook_delay(self, seconds: float) -> None:
+        self._hooks.delay = seconds
+
+    def webhooks_held(self) -> AbstractContextManager[None]:
+        """The shop's queue stands still within this block.  At its end, the webhooks are built and sent in order."""
+        return self._hooks.held()
+
+    @property
+    def disabled_webhooks(self) -> list[str]:
+        """The topics whose webhooks the shop has disabled after failed deliveries."""
+        return [topic for topic, hook in self._hooks.by_topic.items() if hook.status == "disabled"]
+
     def ping(self) -> int:
         """Send the unsigned request with which WooCommerce tests a new webhook.  Returns the response's status."""
-        return post(self.webhook_url or "", {"Content-Type": "application/x-www-form-urlencoded"}, b"webhook_id=1")
+        return post(self.webhook_url or "", *ping(1))
 
     def signed(self, topic: str, body: bytes) -> Message:
         """The headers and body of a webhook."""
-        hook = self._hooks[topic]
-        resource, event = topic.split(".")
-        signature = base64.b64encode(hmac.digest(self.webhook_secret.encode(), body, "sha256")).decode()
-        headers = {
-            "User-Agent": "crdtsync WooCommerce stand-in",
-            "Content-Type": "application/json",
-            "X-WC-Webhook-Source": f"{self.url}/",
-            "X-WC-Webhook-Topic": topic,
-            "X-WC-Webhook-Resource": resource,
-            "X-WC-Webhook-Event": event,
-            "X-WC-Webhook-Signature": signature,
-            "X-WC-Webhook-ID": str(hook.id),
-            "X-WC-Webhook-Delivery-ID": hashlib.sha256(f"{hook.id} {int(time.time())}".encode()).hexdigest()[:32],
-        }
-        return headers, body
-
-    def _notify(self, topic: str, number: int) -> None:
-        """Queue a delivery, unless one for this topic and object is waiting."""
-        hook = self._hooks.get(topic)
-        if self.webhook_url and hook and hook.status == "active" and (topic, number) not in self._queued:
-            self._queued.add((topic, number))
-            self.webhooks.send(partial(self._build, topic, number), done=partial(self._delivered, hook))
-
-    def _build(self, topic: str, number: int) -> Message:
-        """The body has the object's state at the time of sending, or the API's error if the object is gone."""
-        kind, event = topic.split(".")
-        with self.lock:
-            self._queued.discard((topic, number))
-            item = self.shop.posts[kind].get(number)
-            gone = ApiError(404, f"woocommerce_rest_{kind}_invalid_id", "Invalid ID.")
-            body = {"id": number} if event == "deleted" else shapes.render(item) if item else gone.body
-        return self.signed(topic, json.dumps(body).encode())
-
-    def _delivered(self, hook: Webhook, status: int) -> None:
-        with self.lock:
-            hook.failures = 0 if 200 <= status <= 302 else hook.failures + 1
-            if hook.failures >= FAILURES_TO_DISABLE:
-                hook.status = "disabled"
+        return self._hooks.signed(topic, body)
 
 
 def _fields(title: str | None, price: Price | None, stock: int | None) -> dict[str, Any]:
-    fields: dict[str, Any] = {} if stock is None else {"manage_stock": True, "stock_quantity": stock}
-    return fields | {name: str(v) for name, v in (("name", title), ("regular_price", price)) if v is not None}
+    """The shop ignores a None."""
+    fields = {"name": title and forms.typed(title), "regular_price": price}
+    return fields if stock is None else fields | {"manage_stock": True, "stock_quantity": stock}
+
+
+def _shipment(order: Order, value: dict[str, Any]) -> dict[str, Any]:
+    skus, lines = {line.id: line.product.sku for line in order.lines}, dict[str, int]()
+    for line in value["lines"]:
+        sku = skus.get(line["id"], "")
+        lines[sku] = lines.get(sku, 0) + line["quantity"]
+    tracking = {name: value[name] or None for name in ("carrier", "tracking_number")}
+    return {"order": order.id, **tracking, "lines": lines}

@@ -6,29 +6,13 @@ import sys
 import time
 import tomllib
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
-from crdtsync.hub.connectors.woocommerce.api import Api, Refused
-from crdtsync.hub.connectors.woocommerce.settings import Settings
-from crdtsync.testing.webhooks import Response, StandIn
+from crdtsync.hub.connectors.woocommerce.api import Refused
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import published
-
-
-class Receiver(StandIn):
-    def __init__(self):
-        super().__init__()
-        self.requests = []
-
-    def handle(self, request):
-        self.requests.append(request)
-        return Response()
-
-
-def client(settings):
-    return Api(Settings(**{key: value for key, value in settings.items() if key != "type"}), Path())
+from tests.hub.connectors.woocommerce_support import Receiver, client, recording
 
 
 @pytest.fixture
@@ -79,7 +63,9 @@ def test_shapes_match_the_published_ones(shop, api, received):
     assert_subset(api.call("GET", "orders")[0], published("rest_order"))
     assert_subset(api.call("GET", "webhooks")[0], published("rest_webhook_subscription"))
     shop.add_variation("TEA", "TEA-L", "Large", "6", 3)
-    assert_subset(api.call("GET", f"products/{product['id']}/variations")[0], published("rest_variations_list")[0])
+    newer = {"type": "", "name": "", "parent_id": 0}  # than the published example; the contract test has them
+    (variation,) = api.call("GET", f"products/{product['id']}/variations")
+    assert_subset(variation, published("rest_variations_list")[0] | newer)
     batch = api.call("POST", "products/batch", body={"create": [{}], "update": [{"id": product["id"]}]})
     assert_subset(batch, published("rest_products_batch_response"))
     with pytest.raises(Refused) as raised:
@@ -92,6 +78,58 @@ def test_waiting_webhooks_are_merged_and_built_when_sent(shop, received):
         for price in "123":
             shop.edit("TEA", price=price)
     assert [json.loads(request.body)["regular_price"] for request in received()] == ["3"]
+
+
+def test_held_webhooks_are_built_at_the_end_and_keep_their_order(shop, received):
+    shop.add_variation("TEA", "TEA-L", "Large", "6", 3)
+    received().clear()
+    with shop.webhooks_held():
+        shop.delete("TEA")
+        shop.restore("TEA")
+        assert not received()
+    sent = [(each.headers["x-wc-webhook-event"], json.loads(each.body).get("status")) for each in received()]
+    assert sent == [("deleted", None)] * 2 + [("updated", "publish"), ("restored", "publish")] * 2
+
+
+def test_a_late_webhook_has_the_state_at_its_sending(shop, received):
+    shop.webhook_delay = 0.01
+    with shop.lock:
+        shop.delete_order(shop.sell({"TEA": 1}))
+    created = next(each for each in received() if each.headers["x-wc-webhook-topic"] == "order.created")
+    assert json.loads(created.body)["status"] == "trash"
+
+
+@pytest.mark.parametrize(("storage", "moves"), [("hpos", True), ("posts", False)])
+def test_only_hpos_dates_an_edit_that_keeps_the_total(storage, moves):
+    with WooCommerceStandIn(order_storage=storage) as shop, closing((api := client(shop.settings)).http):
+        shop.add_product("TEA", "Tea", "4.50", 10)
+        shop.shop.now = lambda: 1000
+        order = shop.sell({"TEA": 1})
+        shop.shop.now = lambda: 2000
+        shop.edit_order(order, {"TEA": 3}, keep_total=True)
+        found = api.call("GET", f"orders/{order}")
+        assert (found["date_modified_gmt"] != found["date_created_gmt"], shop.products()["TEA"]["stock"]) == (moves, 7)
+
+
+def test_a_full_refund_leaves_a_count_of_zero(shop, api):
+    order = shop.sell({"TEA": 2})
+    shop.refund(order, {"TEA": 2})
+    found = api.call("GET", f"orders/{order}")
+    meta = {each["key"]: each["value"] for each in found["line_items"][0]["meta_data"]}
+    assert (found["status"], meta) == ("refunded", {"_reduced_stock": "0", "_restock_refunded_items": "2"})
+    assert_subset(api.call("GET", f"orders/{order}/refunds")[0], published("rest_refunds_list")[1])
+
+
+def test_texts_are_stored_as_in_the_recordings(api):
+    """The first item of each of these requests."""
+    for name, place in (("writes-ignored-or-altered", 0), ("writes-ignored-or-altered", 1), ("sale-price-dropped", 1)):
+        step = recording(name)["steps"][place]
+        sent, stored = step["request"]["body"]["update"][0], step["response"]["body"]["update"][0]
+        (ours,) = api.call("POST", "products/batch", body={"update": [sent | {"id": 10}]})["update"]
+        assert all(ours[field] == stored[field] for field in sent.keys() - {"id"})
+    step = recording("sku-stored-differently")["steps"][1]
+    created = api.call("POST", "products/batch", body={"create": step["request"]["body"]["create"]})["create"]
+    assert [item["sku"] for item in created] == [item["sku"] for item in step["response"]["body"]["create"]]
 
 
 def test_a_write_without_changes_echoes(shop, api, received):
