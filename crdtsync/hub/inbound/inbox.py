@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub import codec
 from crdtsync.hub.connector import Event
+from crdtsync.hub.connector_faults import check_events
 from crdtsync.hub.inbound import deletions
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
@@ -73,6 +74,9 @@ class InboxReader:
 
     def _apply(self, worker: Worker, pages: list[tuple[Origin, list[Event]]]) -> None:
         for origin, events in pages:
+            if worker.connector.can("complete_webhooks"):
+                events = worker.connector.complete_webhooks(events)
+                check_events(events, "complete_webhooks")
             if any(map(deletions.may_be_outdated, events)):
                 events = deletions.confirmed(events, worker.connector, worker.flows)
             self._intake.apply(events, origin)

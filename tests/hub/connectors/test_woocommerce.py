@@ -109,7 +109,10 @@ def test_defaults_need_only_a_resource(connect):
         ({"url": "http://shop.example"}, PRODUCTS, "plain HTTP"),
         ({}, PRODUCTS | {"resource": "coupons"}, "must be products"),
         ({}, PRODUCTS | {"key": "id"}, "written by SKU"),
-        ({}, CUSTOMERS | {"direction": "out"}, "Only products"),
+        ({}, CUSTOMERS | {"direction": "out", "resource": "orders"}, "only read"),
+        ({}, CUSTOMERS | {"direction": "out", "key": "username"}, "by id or by email"),
+        ({}, CUSTOMERS | {"resource": "shipments"}, "only be written"),
+        ({}, CUSTOMERS | {"direction": "out", "resource": "cancellations", "restock": False}, "always restocks"),
     ],
 )
 def test_mistakes_in_the_file(shop, settings, flow, message):
@@ -204,7 +207,14 @@ def test_order_lines_follow_the_stock(shop, connect):
 
     order = shop.sell({"TEA": 3}, status="pending")
     assert booked() == 0
-    for status, units in (("failed", 0), ("on-hold", 3), ("failed", 3), ("cancelled", 0), ("completed", 3)):
+    for status, units in (
+        ("failed", 0),
+        ("on-hold", 3),
+        ("failed", 0),
+        ("on-hold", 3),
+        ("cancelled", 0),
+        ("completed", 3),
+    ):
         shop.set_status(order, status)
         assert booked() == units
     shop.refund(order, {"TEA": 1})
@@ -246,7 +256,7 @@ def test_a_repeat_leaves_out_what_the_shop_has(shop, connect):
     result = write(woo, "MUG", {"regular_price": 9}, known={"regular_price": 8})
     assert (result.status, result.event.data["regular_price"], shop.writes) == ("ok", "9.0", writes)
     woo.api.call = lambda *request, **options: shop.edit("MUG", title="1.0") or call(*request, **options)  # the POST
-    assert write(woo, "MUG", values, known=values).event.data["name"] == "1.0"
+    assert write(woo, "MUG", values | {"stock_quantity": 5}, known=values).event.data["name"] == "1.0"
     woo.api.call = call
     assert write(woo, "MUG", {"name": "1.00"}, known={"name": "1.0"}).event.data["name"] == "1.00"
 
@@ -295,7 +305,7 @@ def test_published_payloads(shop, connect):
     woo, delivery = connect(), published("webhook_product_updated")
     (event,) = woo.receive(webhook(shop, delivery["headers"]["x-wc-webhook-topic"], delivery["body"])).events
     assert (event.version, event.id, event.data["regular_price"], event.data["weight"]) == (1679822979, "", "200", None)
-    order = translate("orders", published("rest_order"))
+    (order,) = connect(ORDERS).receive(webhook(shop, "order.updated", published("rest_order"))).events
     assert [(line["sku"], line["units"]) for line in order.data["stock_lines"]] == [("Bar3", 1)]
     assert order.data["stock_time"] == 1490210882
     parent = published("rest_product_variable")

@@ -2,8 +2,16 @@
 
 See docs/reference/connectors/woocommerce.md.
 
-`connector` is the entry point, `api` the REST client, `events` translates what the shop sends, `reader` polls, scans
-and fetches, and `writer` writes products.
+| module                                         | job                                                             |
+|------------------------------------------------|-----------------------------------------------------------------|
+| `connector`, `settings`                        | the entry point: defaults, checks and webhooks                  |
+| `api`, `clock_changes`                         | the REST client, and the times that it must not send            |
+| `reader`, `duplicates`                         | polls, scans and fetches; finds products that share a SKU       |
+| `events`, `order_events`, `order_object`       | translate what the shop sends                                   |
+| `texts`                                        | the shop's forms of names, SKUs and descriptions                |
+| `writer`, `product_values`                     | write products, and tell what the shop would drop               |
+| `order_writes`, `shipments`, `cancellations`   | write notes, shipments and cancellations to orders, exactly once |
+| `customers`                                    | writes customers                                                |
 """
 
 from crdtsync.hub.connectors.woocommerce.connector import WooCommerce

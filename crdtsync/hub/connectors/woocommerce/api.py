@@ -10,11 +10,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, urlencode, urlsplit
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
+from crdtsync.hub.connectors.woocommerce import clock_changes
 from crdtsync.hub.connectors.woocommerce.events import Item, modified
 from crdtsync.hub.connectors.woocommerce.settings import Settings
 
@@ -24,6 +25,7 @@ ADVICE = {
     403: "The key's user must be an administrator or a shop manager.",
     404: "Check `url`, and that the site's permalinks are not set to Plain.",
 }
+PLAIN_PERMALINKS = "Under Settings > Permalinks in WordPress, choose any structure but Plain."
 
 
 class Refused(Unavailable):
@@ -33,6 +35,11 @@ class Refused(Unavailable):
         super().__init__(message, retry_after=response.retry_after)
         self.status, self.code = response.status, code
 
+    @property
+    def is_about_the_item(self) -> bool:
+        """Whether it is about what was written, so that other writes can succeed."""
+        return self.status in (400, 409, 410, 413) or is_gone(self.code)
+
 
 def is_gone(code: str) -> bool:
     """Whether an error code says that the object does not exist."""
@@ -40,12 +47,26 @@ def is_gone(code: str) -> bool:
 
 
 def after(seconds: float) -> dict[str, str]:
-    """The query for items that were modified after a time."""
-    return {"modified_after": _text(seconds), "dates_are_gmt": "true"}
+    """The query for items that were modified after a time.  Around a change of the clocks it finds older ones too."""
+    return {"modified_after": _text(clock_changes.safe_before(seconds)), "dates_are_gmt": "true"}
+
+
+def path_of(resource: str, parent_id: int) -> str:
+    return f"products/{parent_id:d}/variations" if parent_id else resource
 
 
 def _text(seconds: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(max(seconds, 0)))
+
+
+def _advice(url: str, response: Response) -> str:
+    if 300 <= response.status < 400:
+        asked, target = urlsplit(url), urlsplit(response.headers.get("location", ""))
+        # With plain permalinks, WordPress takes the API's address for a page's, and adds a slash.
+        if target.path == asked.path + "/":
+            return PLAIN_PERMALINKS
+        return "Set `url` to the address that it redirects to."
+    return ADVICE[404] if response.status == 200 else ADVICE.get(response.status, "")
 
 
 class Api:
@@ -56,6 +77,25 @@ class Api:
 
     def call(self, method: str, path: str, query: Mapping[str, Any] | None = None, body: Any = None) -> Any:
         return self._request(method, path, query or {}, body)[0]
+
+    def one(self, path: str, query: Mapping[str, Any] | None = None) -> Item | None:
+        """An item, even one in the trash.  None if the shop says that it does not exist."""
+        try:
+            item: Item = self.call("GET", path, query)
+        except Refused as error:
+            if is_gone(error.code):
+                return None
+            raise
+        return item
+
+    def refunds(self, order_id: int) -> list[Item]:
+        """With their lines and times, which the order lacks."""
+        try:
+            return list(self.all(f"orders/{order_id:d}/refunds", {}))
+        except Refused as error:
+            if error.status == 404:  # the order was deleted just now
+                return []
+            raise
 
     def now(self, path: str) -> int:
         """The shop's clock, which dates its items."""
@@ -109,9 +149,13 @@ class Api:
         while since < until:
             items, _ = self.page(path, {**query, **after(since), "orderby": "modified", "order": "asc"})
             if len(items) < PAGE:
-                yield items
+                yield [item for item in items if not 0 < modified(item) <= since]
                 return
             last = modified(items[-1])
+            if any(map(clock_changes.is_skipped, (since, last - 1, last + 1))):  # times cannot delimit pages here
+                for items, _, _ in self.pages(path, {**query, **after(since)}):
+                    yield [item for item in items if modified(item) > since]
+                return
             if last < since:
                 raise Unavailable(f"{self.base}{path} ignores modified_after. Polling needs WooCommerce 5.8 or later.")
             yield [item for item in items if modified(item) < last]
@@ -140,8 +184,7 @@ class Api:
             content = None
         if 200 <= response.status < 300 and content is not None:
             return content, response
-        advice = "Set `url` to the address that it redirects to." if 300 <= response.status < 400 else ""
-        failed, advice = f"{method} {url} returned {response.status}", ADVICE.get(response.status, advice)
+        failed, advice = f"{method} {url} returned {response.status}", _advice(url, response)
         if isinstance(content, dict) and "code" in content:
             raise Refused(f"{failed}: {content.get('message')} {advice}".strip(), response, str(content["code"]))
         raise Unavailable(f"{failed} without JSON. {advice}".strip(), retry_after=response.retry_after)

@@ -1,4 +1,4 @@
-"""The WooCommerce connector: defaults, checks and webhooks.  Reading and writing are in `reader` and `writer`."""
+"""The WooCommerce connector: defaults, checks and webhooks.  It hands reading and writing on."""
 
 from __future__ import annotations
 
@@ -9,15 +9,21 @@ import logging
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
-from crdtsync.hub.connectors.woocommerce import reader, settings
+from crdtsync.hub.connectors.woocommerce import settings
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused
-from crdtsync.hub.connectors.woocommerce.events import Item, deletion, is_record, translate
+from crdtsync.hub.connectors.woocommerce.cancellations import CancellationWriter
+from crdtsync.hub.connectors.woocommerce.customers import CustomerWriter
+from crdtsync.hub.connectors.woocommerce.events import DESCRIPTIONS, Item, deletion, is_record, translate
+from crdtsync.hub.connectors.woocommerce.order_writes import NoteWriter, OrderWriter
+from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
+from crdtsync.hub.connectors.woocommerce.shipments import ShipmentWriter
 from crdtsync.hub.connectors.woocommerce.writer import Writer
 from crdtsync.hub.spec import Flow, System
 
@@ -31,7 +37,23 @@ PRODUCT_MAP = {
     "stock": "stock_quantity",
     "weight": "weight",
 }
-MOVEMENTS = {"document": "id", "lines": "stock_lines", "id": "id", "amount": "units", "sign": -1, "at": "stock_time"}
+MOVEMENTS = {
+    "document": "id",
+    "lines": "stock_lines",
+    "id": "id",
+    "amount": "units",
+    "sign": -1,
+    "at": "stock_time",
+    "record": "holders",
+    "returns": "returns",
+    "trashed": "status == 'trash'",
+}
+ORDER_WRITERS: dict[str, type[OrderWriter]] = {
+    "shipments": ShipmentWriter,
+    "cancellations": CancellationWriter,
+    "order_notes": NoteWriter,
+}
+ONE_BY_ONE = 20  # the size of a batch whose writes take requests of their own
 PING = re.compile(rb"webhook_id=\d+")
 ENTITY = re.compile(r"&(?:amp|lt|gt|quot|#0*39);")  # those that WooCommerce decodes in a secret before it signs
 
@@ -47,6 +69,11 @@ class WooCommerce(Connector):
         self.resources = sorted({flow.resource for flow in flows if flow.inbound})
         self.warned: set[int] = set()
 
+    @cached_property
+    def reader(self) -> Reader:
+        """Made on first use, when the hub has set `stored_notes`."""
+        return Reader(self.api, self.flows, self.stored_notes)
+
     @classmethod
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:
         resource = flow.get("resource", "orders" if "movements" in flow else "products")
@@ -55,28 +82,24 @@ class WooCommerce(Connector):
         if resource == "products":
             return {"resource": resource, "key": "sku", "map": PRODUCT_MAP, "counts": False, "batch_size": PAGE}
         if resource == "customers":
-            return {"map": {name: name for name in ("email", "first_name", "last_name")}}
-        return {}
+            names = {name: name for name in ("email", "first_name", "last_name")}
+            if flow.get("direction") == "in":
+                return {"map": names}
+            return {"map": names | {"phone": "phone"}, "deletes": False, "batch_size": ONE_BY_ONE}
+        return {"deletes": False, "batch_size": ONE_BY_ONE} if resource in tuple(ORDER_WRITERS) else {}
 
     def can(self, method: str) -> bool:
         return super().can(method) and bool(self.settings.webhook_secret if method == "receive" else self.settings.key)
 
     @classmethod
     def renames_in_place(cls, flow: Flow) -> bool:
-        return True
+        return flow.resource == "products"
+
+    def lag(self) -> float:
+        return float(self.settings.overlap)
 
     def validate(self) -> list[Problem]:
-        problems = []
-        for flow in self.flows:
-            if flow.resource not in reader.QUERIES:
-                problems.append(Problem("`resource` must be products, orders or customers.", flow, "resource"))
-            elif flow.outbound and flow.resource != "products":
-                problems.append(Problem('Only products can be written. Use direction = "in".', flow, "direction"))
-            elif flow.outbound and flow.key_paths != ["sku"]:
-                problems.append(Problem('Products are written by SKU. Use key = "sku".', flow, "key"))
-            elif flow.outbound and any(p == "price" and f not in flow.read_only for f, p in flow.map.items()):
-                problems.append(Problem("WooCommerce computes `price`. Write to regular_price.", flow, "map"))
-        return problems
+        return [problem for flow in self.flows if (problem := _mistake(flow))]
 
     def check(self) -> list[Problem]:
         if not self.settings.key:
@@ -85,7 +108,7 @@ class WooCommerce(Connector):
         problems = []
         for flow in self.flows:
             try:
-                self.api.now(flow.resource)
+                self.api.now("orders" if flow.resource in ORDER_WRITERS else flow.resource)
                 if flow.outbound:
                     self.api.call("POST", "products/batch", body={})  # an empty batch tests the permission
             except Refused as error:
@@ -126,29 +149,40 @@ class WooCommerce(Connector):
             return Receipt([deletion(resource, item["id"])])
         if polls and item.get("type") in ("variable", "variation"):
             return Receipt(poll=True)  # only the product shows whether a variation's SKU is its own
-        events = [translate(resource, item)] if is_record(resource, item) else []
-        if action == "restored":  # it must not look older than the deletion, which is dated by its arrival
-            for event in events:
-                event.version = max(event.version or 0, int(time.time()))
-        return Receipt(events)
+        if not is_record(resource, item):
+            return Receipt()
+        if polls and resource == "products":  # they are rendered here, and a read has them as they were written
+            item = {name: value for name, value in item.items() if name not in DESCRIPTIONS}
+        event = self.reader.orders.event(item) if resource == "orders" else translate(resource, item)
+        if action == "restored" and not polls:  # it must not look older than the deletion, dated by its arrival
+            event.version = max(event.version or 0, int(time.time()))
+        return Receipt([event])
+
+    def complete_webhooks(self, events: list[Event]) -> list[Event]:
+        return self.reader.complete(events)
 
     def poll(self, position: Any) -> Iterator[Page]:
         if self.resources:
             self._reactivate()
-            yield from reader.poll(self.api, self.resources, position)
+            yield from self.reader.poll(self.resources, position)
 
     def lists_records(self, flow: Flow) -> bool:
-        return self.can("scan") and not flow.movements  # for those, `scan` reaches back only as far as `history`
+        """With `movements`, a scan reaches back only as far as `history`."""
+        return self.can("scan") and flow.resource in QUERIES and not flow.movements
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
-        return reader.scan(self.api, flow, position)
+        return self.reader.scan(flow, position)
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
-        return reader.fetch(self.api, flow.resource, refs)
+        return self.reader.fetch(flow.resource, refs)
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
+        if flow.resource in ORDER_WRITERS:
+            return ORDER_WRITERS[flow.resource](self.api, flow).write(writes)
         two_way = any(other.inbound and (other.entity, other.link) == (flow.entity, flow.link) for other in self.flows)
-        writer = Writer(self.api, flow, two_way=two_way)
+        if flow.resource == "customers":
+            return CustomerWriter(self.api, flow, two_way=two_way).write(writes)
+        writer = Writer(self.api, self.reader, flow, two_way=two_way, has_record=self.has_record)
         return writer.rename(writes) if writes and writes[0].previous is not None else writer.write(writes)
 
     def close(self) -> None:
@@ -198,3 +232,25 @@ class WooCommerce(Connector):
                 return "It is active again."
         self.warned.add(hook["id"])
         return f"Activate it in the shop; until then changes arrive by polling.{reason}"
+
+
+def _mistake(flow: Flow) -> Problem | None:
+    if flow.resource in ORDER_WRITERS:
+        message = f'`{flow.resource}` can only be written. Use direction = "out".'
+        return Problem(message, flow, "direction") if flow.inbound else None
+    if flow.resource not in QUERIES:
+        message = "`resource` must be products, orders, customers, shipments, cancellations or order_notes."
+        return Problem(message, flow, "resource")
+    if not flow.outbound:
+        return None
+    if flow.resource == "orders":
+        message = 'Orders are only read. Use direction = "in", and write shipments, cancellations or order_notes.'
+        return Problem(message, flow, "direction")
+    if flow.resource == "customers":
+        message = 'Customers are written by id or by email address. Use key = "id" or key = "email".'
+        return None if flow.key_paths in (["id"], ["email"]) else Problem(message, flow, "key")
+    if flow.key_paths != ["sku"]:
+        return Problem('Products are written by SKU. Use key = "sku".', flow, "key")
+    if any(path == "price" and name not in flow.read_only for name, path in flow.map.items()):
+        return Problem("WooCommerce computes `price`. Write to regular_price.", flow, "map")
+    return None

@@ -1,33 +1,35 @@
-"""Turns WooCommerce's products, orders and customers into events.
+"""Turns WooCommerce's products and customers into events.  `order_events` does the same for orders.
 
 A version is the time of the last modification, in whole seconds.  A reference is [parent id or 0, id].
 """
 
 from __future__ import annotations
 
-import html
 import time
 from datetime import UTC, datetime
-from decimal import Decimal
 from typing import Any
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.connectors.woocommerce.texts import from_html, without_paragraphs
 
 Item = dict[str, Any]
 
 NUMBERS_AS_TEXT = ("price", "regular_price", "sale_price", "weight")  # empty where there is none
-RETURNED = ("pending", "cancelled")  # these statuses put an order's stock back
-UNSOLD = ("failed", "checkout-draft", "draft", "auto-draft")  # these neither take stock nor put it back
+DESCRIPTIONS = ("description", "short_description")
 MALFORMED = (KeyError, TypeError, ValueError, AttributeError, ArithmeticError)
 
 
 def modified(item: Item) -> int:
-    return _seconds(item.get("date_modified_gmt") or item.get("date_created_gmt"))
+    return seconds(item.get("date_modified_gmt") or item.get("date_created_gmt"))
 
 
-def _seconds(text: str | None) -> int:
+def seconds(text: str | None) -> int:
     """Drafts can lack a date."""
     return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp()) if text else 0
+
+
+def meta_of(item: Item) -> dict[str, Any]:
+    return {entry["key"]: entry["value"] for entry in item.get("meta_data") or ()}
 
 
 def deletion(resource: str, number: int, *, at: int = 0, parent: int = 0) -> Event:
@@ -35,6 +37,11 @@ def deletion(resource: str, number: int, *, at: int = 0, parent: int = 0) -> Eve
     at = at or int(time.time())
     aliases = [f"{resource}:{number}"]
     return Event(resource, {"id": number}, deleted=True, time=at, version=at, ref=[parent, number], aliases=aliases)
+
+
+def as_current(event: Event) -> Event:
+    event.current = True
+    return event
 
 
 def is_record(resource: str, item: Item) -> bool:
@@ -49,17 +56,19 @@ def translate(resource: str, item: Item, parent: Item | None = None) -> Event:
     try:
         number, at = int(item["id"]), modified(item)
         if item.get("status") == "trash":
-            return deletion(resource, number, at=at)
+            return deletion(resource, number, at=at, parent=parent["id"] if parent else 0)
         event = Event(resource, item, time=at or None, version=at, ref=[0, number], aliases=[f"{resource}:{number}"])
         if resource == "products":
             _product(event, parent)
-        elif resource == "orders":
-            lines = [_line(item["status"], line) for line in item["line_items"]]
-            sold_at = _seconds(item.get("date_created_gmt")) or at
-            event.data = {**item, "stock_lines": [line for line in lines if line], "stock_time": sold_at}
+        elif resource == "customers" and "billing" in item:
+            event.data = {**item, "phone": item["billing"].get("phone") or None}
     except MALFORMED as error:
-        return Event(resource, item, error=f"This is not one of WooCommerce's {resource}: {error!r}.")
+        return malformed(resource, item, error)
     return event
+
+
+def malformed(resource: str, item: Item, error: Exception) -> Event:
+    return Event(resource, item, error=f"This is not one of WooCommerce's {resource}: {error!r}.")
 
 
 def _product(event: Event, parent: Item | None) -> None:
@@ -70,8 +79,10 @@ def _product(event: Event, parent: Item | None) -> None:
         data |= {"type": "variation", "parent_id": parent["id"], "name": name}
         if data["sku"] == parent["sku"]:  # inherited, so it does not identify the variation
             data["sku"] = ""
+        if "description" in data:
+            data["description"] = without_paragraphs(data["description"])
     if "name" in data:
-        data["name"] = html.unescape(data["name"])
+        data["name"] = from_html(data["name"])
     if data.get("manage_stock") is not True:  # null, or the parent's quantity
         data.pop("stock_quantity", None)
     if data.get("type") == "variation":  # the second alias lets the deletion of a product reach its variations
@@ -81,16 +92,3 @@ def _product(event: Event, parent: Item | None) -> None:
         event.aliases = [f"parents:{data['id']}", *event.aliases]
         for name in ("price", "regular_price", "sale_price"):  # only its variations have prices
             data.pop(name, None)
-
-
-def _line(status: str, line: Item) -> Item | None:
-    """An order line with the units that left stock, or None if it has no SKU, such as a gift wrap."""
-    meta = {entry["key"]: entry["value"] for entry in line.get("meta_data") or ()}
-    if status in RETURNED:
-        units = Decimal(0)
-    elif "_reduced_stock" in meta:  # the shop's own count, net of restocked refunds
-        units = Decimal(meta["_reduced_stock"] or 0)
-    else:
-        units = Decimal(0 if status in UNSOLD else line["quantity"] - int(meta.get("_restock_refunded_items") or 0))
-    found = {name: line.get(name) for name in ("id", "sku", "product_id", "variation_id")}
-    return found | {"units": int(units) if units == int(units) else units} if line.get("sku") else None

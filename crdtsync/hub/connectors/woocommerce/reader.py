@@ -1,124 +1,200 @@
-"""Reads WooCommerce through its REST API: polls, scans and single records."""
+"""Reads WooCommerce through its REST API: polls, scans, single records, and what webhooks leave open."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import lru_cache, partial
 from typing import Any
 
-from crdtsync.hub.connector import Event, Page
-from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, after, is_gone
-from crdtsync.hub.connectors.woocommerce.events import Item, deletion, is_record, modified, translate
+from crdtsync.hub.connector import Event, Notes, Page
+from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, after, is_gone, path_of
+from crdtsync.hub.connectors.woocommerce.duplicates import without_duplicates
+from crdtsync.hub.connectors.woocommerce.events import Item, as_current, deletion, is_record, modified, translate
+from crdtsync.hub.connectors.woocommerce.order_events import OrderEvents
 from crdtsync.hub.spec import Flow
 
-QUERIES: dict[str, dict[str, str]] = {"products": {}, "orders": {}, "customers": {"role": "all"}}
+# In the context `edit`, a description is the stored text, as in the answer to a write.  Otherwise it is rendered.
+QUERIES: dict[str, dict[str, str]] = {"products": {"context": "edit"}, "orders": {}, "customers": {"role": "all"}}
+ORDERS_WITH_REFUNDS = 1000  # whose refunds are kept, since polls overlap
 
 
-def poll(api: Api, resources: Sequence[str], position: dict[str, int] | None) -> Iterator[Page]:
-    """The position has the shop's time at the start of the last pass over each resource, and of the last sweep.
+class Reader:
+    def __init__(self, api: Api, flows: Sequence[Flow], notes: Notes) -> None:
+        self._api, self._notes = api, notes
+        self.orders = OrderEvents(flows, notes)
+        products = [flow for flow in flows if flow.inbound and flow.resource == "products"]
+        self._has_sku_keys = any(flow.key_paths == ["sku"] for flow in products)
+        self._needs_descriptions = any(map(_may_read_descriptions, products))
+        self._refunds = lru_cache(ORDERS_WITH_REFUNDS)(lambda order, _ids: api.refunds(order))
 
-    A sweep reads what the API cannot list by time: customers, and variations whose product was not modified.
-    """
-    now, overlap = api.now(resources[0]), int(api.settings.overlap)
-    stored = position or {}
-    position = {name: stored.get(name, now) for name in (*resources, "sweep")}
-    for resource in ("orders", "products"):
-        if resource in stored and resource in resources:
-            for status in ("trash", "any"):  # a new product can have the SKU of one in the trash
-                for items in api.changed(resource, {"status": status}, stored[resource] - overlap - 1, now):
-                    yield from (Page(events) for events in _events(api, resource, items, now))
-            position = position | {resource: now}
-            yield Page(position=position)
-    if stored and now - position["sweep"] >= api.settings.sweep_interval:
-        yield from _sweep(api, resources, position["sweep"] - overlap - 1, now)
-        position = position | {"sweep": now}
-    yield Page(position=position)
+    # -- polls and scans
+
+    def poll(self, resources: Sequence[str], position: dict[str, int] | None) -> Iterator[Page]:
+        """The position has the shop's time at the start of the last pass over each resource, and of the last sweep.
+
+        A sweep reads what the API cannot list by time: customers, and variations whose product was not modified.
+        """
+        api, stored = self._api, position or {}
+        now, overlap = api.now(resources[0]), int(api.settings.overlap)
+        position = {name: stored.get(name, now) for name in (*resources, "sweep")}
+        for resource in ("orders", "products"):
+            if resource in stored and resource in resources:
+                for status in ("trash", "any"):  # a new product can have the SKU of one in the trash
+                    query = QUERIES[resource] | {"status": status}
+                    for items in api.changed(resource, query, stored[resource] - overlap - 1, now):
+                        yield from (Page(events) for events in self._listed(resource, items, now))
+                position = position | {resource: now}
+                yield Page(position=position)
+        if stored and now - position["sweep"] >= api.settings.sweep_interval:
+            yield from self._sweep(resources, position["sweep"] - overlap - 1, now)
+            position = position | {"sweep": now}
+        yield Page(position=position)
+
+    def _sweep(self, resources: Sequence[str], since: int, now: int) -> Iterator[Page]:
+        if "products" in resources:
+            for parent in self._api.all("products", QUERIES["products"] | {"type": "variable"}):
+                if events := self._variations(parent, after(since)):
+                    yield Page(self._finished(events, now))
+        if "customers" in resources:
+            for items, _, _ in self._api.pages("customers", QUERIES["customers"]):
+                events = [translate("customers", item) for item in items if modified(item) > since]
+                yield Page(self._finished(events, now))
+
+    def scan(self, flow: Flow, position: int | None) -> Iterator[Page]:
+        """The position is the number of the last page read; pages count down to 1."""
+        if position == 1:
+            return
+        api, resource = self._api, flow.resource
+        now = api.now(resource)
+        query = after(now - flow.options.history) if flow.movements else QUERIES[resource]
+        if flow.movements and position is None:  # orders in the trash hold stock too
+            for items, _, _ in api.pages(resource, query | {"status": "trash"}):
+                yield from (Page(events) for events in self._listed(resource, items, now))
+        for items, number, total in api.pages(resource, query, (position or 1) - 1):
+            *earlier, last = [*self._listed(resource, items, now)] or [[]]
+            yield from (Page(events, total=total) for events in earlier)
+            yield Page(last, number, total)
+
+    def _listed(self, resource: str, items: list[Item], now: int) -> Iterator[list[Event]]:
+        """The events of listed items, with each variable product's variations."""
+        events = []
+        for item in items:
+            if is_record(resource, item):
+                events.append(self._event(resource, item))
+            if item.get("type") == "variable" and item.get("status") != "trash":
+                events += self._variations(item, {})
+            if len(events) >= 10 * PAGE:
+                yield self._finished(events, now)
+                events = []
+        if events:
+            yield self._finished(events, now)
+
+    def _variations(self, parent: Item, query: dict[str, str]) -> list[Event]:
+        try:
+            items = list(self._api.all(path_of("products", parent["id"]), query))
+        except Refused as error:
+            if is_gone(error.code):
+                return []
+            raise
+        return [translate("products", item, parent) for item in items]
+
+    def _finished(self, events: list[Event], now: int) -> list[Event]:
+        """An item that was read after its second had ended is the last state with that version."""
+        for event in events:
+            event.current = (event.version or 0) < now
+        return self._checked(events)
+
+    def _checked(self, events: list[Event]) -> list[Event]:
+        for event in events:
+            if event.data.get("type") == "variation" and not event.error:
+                self.orders.note_variation(event.data)
+        if not self._has_sku_keys:
+            return events
+        return without_duplicates(events, self._notes, partial(self.read, "products"))
+
+    def _event(self, resource: str, item: Item, parent: Item | None = None) -> Event:
+        if resource != "orders":
+            return translate(resource, item, parent)
+        if not self.orders.needs_refunds(item):
+            return self.orders.event(item)
+        return self.orders.event(item, self._refunds(item["id"], ascii(item["refunds"])))
+
+    # -- single records
+
+    def fetch(self, resource: str, refs: Iterable[Any]) -> list[Event]:
+        """One event for each reference, in order."""
+        return self._checked(self.read(resource, refs))
+
+    def read(self, resource: str, refs: Iterable[Any]) -> list[Event]:
+        """Like `fetch`, but it takes no notes, and does not look for duplicates."""
+        refs = [tuple(ref) for ref in refs]
+        groups = defaultdict(list)
+        for parent_id, number in refs:
+            groups[parent_id].append(number)
+        parents = self._api.by_id("products", [parent_id for parent_id in groups if parent_id], QUERIES["products"])
+        found: dict[tuple[int, ...], Event] = {}
+        for parent_id, numbers in groups.items():
+            if parent := parents.get(parent_id):
+                items = self._api.by_id(path_of(resource, parent_id), numbers)
+                found |= {(parent_id, number): translate(resource, item, parent) for number, item in items.items()}
+            elif not parent_id:
+                found |= {(0, number): event for number, event in self._by_id(resource, numbers).items()}
+        return [as_current(found.get(ref) or deletion(resource, ref[1], parent=ref[0])) for ref in refs]
+
+    def _by_id(self, resource: str, numbers: list[int]) -> dict[int, Event]:
+        """A list leaves out the trash, variations, drafts of orders, and orders with a status of a plugin."""
+        api, query = self._api, QUERIES[resource]
+        items = api.by_id(resource, numbers, query)
+        if resource != "customers":
+            items |= api.by_id(resource, [n for n in numbers if n not in items], query | {"status": "trash"})
+            items |= {n: item for n in numbers if n not in items and (item := api.one(f"{resource}/{n:d}", query))}
+        events = {}
+        for number, item in items.items():
+            if item.get("type") == "variation" and item.get("parent_id") and item.get("status") != "trash":
+                (events[number],) = self.read(resource, [[item["parent_id"], number]])
+            else:
+                events[number] = self._event(resource, item)
+        return events
+
+    # -- webhooks
+
+    def complete(self, events: list[Event]) -> list[Event]:
+        """Stored webhooks as a poll would have shown them.  Those that cannot be trusted are read again."""
+        doubtful, completed = defaultdict(list), []
+        for event in filter(self._is_doubtful, events):
+            doubtful[event.resource].append(tuple(event.ref))
+        present = {
+            (resource, ref): event
+            for resource, refs in doubtful.items()
+            for ref, event in zip(refs, self.read(resource, refs), strict=True)
+        }
+        for event in events:
+            found = present[event.resource, tuple(event.ref)] if self._is_doubtful(event) else None
+            if found is None or (found.deleted and "line_items" in event.data and "line_items" not in found.data):
+                found = self._with_refunds_and_holders(event)
+            if found is not event:
+                found = replace(found, type=event.type, traceparent=event.traceparent, tracestate=event.tracestate)
+            if is_record(found.resource, found.data):
+                completed.append(found)
+        return self._checked(completed)
+
+    def _is_doubtful(self, event: Event) -> bool:
+        """A deletion may have been undone, a duplicate SKU corrected, and a webhook's description is rendered."""
+        if event.ref is None:
+            return False
+        return event.deleted or bool(event.error) or (event.resource == "products" and self._needs_descriptions)
+
+    def _with_refunds_and_holders(self, event: Event) -> Event:
+        if event.resource != "orders" or event.error or "line_items" not in event.data:
+            return event
+        item = event.data
+        if not (item.get("refunds") or any(line.get("variation_id") for line in item["line_items"])):
+            return event
+        return replace(self._event("orders", item), version=event.version, current=event.current)
 
 
-def _sweep(api: Api, resources: Sequence[str], since: int, now: int) -> Iterator[Page]:
-    if "products" in resources:
-        for parent in api.all("products", {"type": "variable"}):
-            if events := _variations(api, parent, after(since)):
-                yield Page(_dated(events, now))
-    if "customers" in resources:
-        for items, _, _ in api.pages("customers", QUERIES["customers"]):
-            yield Page(_dated([translate("customers", item) for item in items if modified(item) > since], now))
-
-
-def scan(api: Api, flow: Flow, position: int | None) -> Iterator[Page]:
-    """The position is the number of the last page read; pages count down to 1."""
-    if position == 1:
-        return
-    resource, now = flow.resource, api.now(flow.resource)
-    query = after(now - flow.options.history) if flow.movements else QUERIES[resource]
-    for items, number, total in api.pages(resource, query, (position or 1) - 1):
-        *earlier, last = [*_events(api, resource, items, now)] or [[]]
-        yield from (Page(events, total=total) for events in earlier)
-        yield Page(last, number, total)
-
-
-def fetch(api: Api, resource: str, refs: Iterable[Any]) -> list[Event]:
-    """One event for each reference, in order."""
-    refs = [tuple(ref) for ref in refs]
-    groups = defaultdict(list)
-    for parent_id, number in refs:
-        groups[parent_id].append(number)
-    parents = api.by_id("products", [parent_id for parent_id in groups if parent_id])
-    found: dict[tuple[int, ...], Event] = {}
-    for parent_id, numbers in groups.items():
-        if not parent_id or parent_id in parents:
-            items = api.by_id(path_of(resource, parent_id), numbers, QUERIES[resource])
-            found |= {(parent_id, n): translate(resource, item, parents.get(parent_id)) for n, item in items.items()}
-    for ref in refs if resource == "orders" else ():
-        if ref not in found and (order := _unlisted_order(api, ref[1])):
-            found[ref] = translate(resource, order)
-    events = [found.get(ref) or deletion(resource, ref[1], parent=ref[0]) for ref in refs]
-    for event in events:
-        event.current = True
-    return events
-
-
-def _unlisted_order(api: Api, number: int) -> Item | None:
-    """A listing can leave out orders by their status, such as drafts and those with a status of a plugin."""
-    try:
-        order: Item = api.call("GET", f"orders/{number:d}")
-    except Refused as error:
-        if is_gone(error.code):
-            return None
-        raise
-    return order
-
-
-def path_of(resource: str, parent_id: int) -> str:
-    return f"products/{parent_id:d}/variations" if parent_id else resource
-
-
-def _events(api: Api, resource: str, items: list[Item], now: int) -> Iterator[list[Event]]:
-    """The events of listed items, with each variable product's variations."""
-    events = []
-    for item in items:
-        if is_record(resource, item):
-            events.append(translate(resource, item))
-        if item.get("type") == "variable" and item.get("status") != "trash":
-            events += _variations(api, item, {})
-        if len(events) >= 10 * PAGE:
-            yield _dated(events, now)
-            events = []
-    if events:
-        yield _dated(events, now)
-
-
-def _variations(api: Api, parent: Item, query: dict[str, str]) -> list[Event]:
-    try:
-        return [translate("products", item, parent) for item in api.all(path_of("products", parent["id"]), query)]
-    except Refused as error:
-        if is_gone(error.code):
-            return []
-        raise
-
-
-def _dated(events: list[Event], now: int) -> list[Event]:
-    """An item that was read after its second had ended is the last state with that version."""
-    for event in events:
-        event.current = (event.version or 0) < now
-    return events
+def _may_read_descriptions(flow: Flow) -> bool:
+    is_code = bool(flow.transform) or not flow.map
+    return is_code or any("description" in path for path in (*flow.map.values(), flow.where))

@@ -37,6 +37,13 @@ class Settings(Table, kw_only=True):
     reactivate_webhooks: Annotated[
         bool, about("Activate this system's webhooks when the shop has disabled them. Paused ones stay paused.")
     ] = True
+    passive_gateways: Annotated[
+        tuple[str, ...],
+        about(
+            "The ids of the payment methods that move no money when an order is completed or cancelled. See "
+            "[Payments and emails](#payments-and-emails)."
+        ),
+    ] = ("bacs", "cheque", "cod", "paypal")
     timeout: Annotated[Seconds, about("The limit for each request.")] = Seconds(60)
     ca_file: Annotated[str, about("The certificates of a private authority.")] = ""
     insecure: Annotated[bool, about("Allows plain HTTP beyond loopback.")] = False
@@ -62,4 +69,23 @@ class Options(Table, kw_only=True):
             "creates with a level always have it."
         ),
     ] = False
+    variation_names: Annotated[
+        bool, about("Make a dead letter when a variation is given a name, which the shop ignores.")
+    ] = True
     history: Annotated[Seconds, about("With `movements`: how far back a backfill reads orders.")] = Seconds(86_400)
+    notify_customer: Annotated[
+        bool, about("For `shipments` and `cancellations`: show the note to the customer, who also gets it by email.")
+    ] = False
+    complete: Annotated[bool, about("For `shipments`: set an order to Completed with its last shipment.")] = True
+    capture: Annotated[
+        bool,
+        about("For `shipments`: also complete an order that is on hold, or whose gateway may then take the money."),
+    ] = False
+    refund: Annotated[
+        bool, about("For `cancellations`: refund a paid order through its gateway, and let a gateway void a payment.")
+    ] = False
+    restock: Annotated[bool, about("For `cancellations`. It must be true, since the shop always restocks.")] = True
+
+    def __post_init__(self) -> None:
+        if not self.restock:
+            raise ValueError("WooCommerce always restocks an order that is cancelled. Remove `restock = false`")

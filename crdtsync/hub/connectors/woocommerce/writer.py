@@ -3,65 +3,167 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from decimal import Decimal, InvalidOperation
 from typing import Any
 
-from crdtsync.hub.connector import Event, Result, Unavailable, Write
-from crdtsync.hub.connectors.woocommerce import reader
-from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone
-from crdtsync.hub.connectors.woocommerce.events import NUMBERS_AS_TEXT, Item, deletion, translate
+from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.connectors.woocommerce import product_values as values
+from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone, path_of
+from crdtsync.hub.connectors.woocommerce.events import (
+    DESCRIPTIONS,
+    NUMBERS_AS_TEXT,
+    Item,
+    as_current,
+    deletion,
+    is_record,
+    translate,
+)
+from crdtsync.hub.connectors.woocommerce.product_values import STOCK
+from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
+from crdtsync.hub.connectors.woocommerce.texts import as_text, stored_sku, to_html
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.spelling import plain_form
 
-TEXT = (*NUMBERS_AS_TEXT, "name", "description", "short_description")
+TEXT = (*NUMBERS_AS_TEXT, "name", *DESCRIPTIONS)
+COMPARED = (*TEXT, STOCK)
 SKUS_PER_LOOKUP = 40  # keeps the URL short
+SKU_IS_LOCKED = "woocommerce_rest_product_not_created"  # by a product in the trash, or one that is being created
 
 
 class Writer:
     """One batch.  `two_way` says that the hub also reads these products, so that the shop's edits count."""
 
-    def __init__(self, api: Api, flow: Flow, *, two_way: bool) -> None:
-        self.api, self.flow, self.two_way = api, flow, two_way
-        self.results: dict[str, Result] = {}
+    def __init__(
+        self, api: Api, reader: Reader, flow: Flow, *, two_way: bool, has_record: Callable[[Flow, str], bool]
+    ) -> None:
+        self._api, self._reader, self._flow, self._two_way, self._has_record = api, reader, flow, two_way, has_record
+        self._results: dict[str, Result] = {}
+        self._held_back: dict[str, str] = {}  # by key, why a price was left out
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
-        refs = self._look_up([write.key_data["sku"] for write in writes if write.ref is None])
-        placed = [replace(w, ref=refs.get(w.key_data["sku"].casefold())) if w.ref is None else w for w in writes]
-        lacking = self._compare([write for write in placed if write.ref and not write.deleted])
-        placed = [lacking.get(write.key, write) for write in placed]
+        self._write(writes)
+        # A one-way flow does not hear of deletions in the shop, so its references can be out of date.
+        if lost := [w for w in writes if w.ref and not self._two_way and self._results[w.key].status == "stale"]:
+            for write in lost:
+                del self._results[write.key]
+            self._write([replace(write, ref=None, changed=write.data) for write in lost])
+        return [self._results[write.key] for write in writes]
+
+    def _write(self, writes: Sequence[Write]) -> None:
+        for write in writes:
+            if reason := values.unusable(write.changed if write.ref else write.data):
+                self._results[write.key] = Result("rejected", reason)
+        found = self._look_up([write.key_data["sku"] for write in self._open(writes) if write.ref is None])
+        placed = [write if write.ref else self._placed(write, found) for write in self._open(writes)]
         groups = defaultdict(list)
-        for write in placed:
-            if write.key in self.results:
-                continue
-            if write.ref is None and (write.deleted or not self.flow.creates):
-                self.results[write.key] = Result()
-            elif write.deleted:
-                self.results[write.key] = self._delete(write)
+        for write in self._open(self._compared(self._open(placed))):
+            if write.deleted:
+                self._results[write.key] = self._delete(write)
             else:
                 groups[write.ref[0] if write.ref else 0].append(write)
         self._send(groups)
-        # A one-way flow does not hear of deletions in the shop, so its references can be out of date.
-        if lost := [w for w in writes if w.ref and not self.two_way and self.results[w.key].status == "stale"]:
-            again = Writer(self.api, self.flow, two_way=False).write(
-                [replace(w, ref=None, changed=w.data) for w in lost]
-            )
-            self.results |= {write.key: result for write, result in zip(lost, again, strict=True)}
-        return [self.results[write.key] for write in writes]
+
+    def _open(self, writes: Sequence[Write]) -> list[Write]:
+        return [write for write in writes if write.key not in self._results]
 
     def rename(self, writes: Sequence[Write]) -> list[Result]:
         """The shop itself refuses a SKU that another product has."""
-        refs = self._look_up([_old_sku(write) for write in writes if write.ref is None])
-        placed = [replace(w, ref=w.ref or refs.get(_old_sku(w).casefold()), changed=w.key_data) for w in writes]
-        found, groups = [write for write in placed if write.ref], defaultdict(list)
-        for write, event in zip(found, reader.fetch(self.api, "products", [w.ref for w in found]), strict=True):
-            if event.data.get("sku") == _old_sku(write):
+        found, placed = self._look_up([_old_sku(write) for write in writes if write.ref is None]), []
+        for write in writes:
+            items = found.get(stored_sku(_old_sku(write)).casefold(), [])
+            if reason := values.unusable_sku(write.key_data["sku"]) or _shared_sku(items):
+                self._results[write.key] = Result("rejected", reason)
+            elif write.ref or items:
+                placed.append(replace(write, ref=write.ref or _ref(items[0]), changed=write.key_data))
+        groups = defaultdict(list)
+        for write, event in zip(placed, self._reader.read("products", [w.ref for w in placed]), strict=True):
+            if event.data.get("sku") in (_old_sku(write), stored_sku(_old_sku(write))):
                 groups[write.ref[0]].append(write)
             elif plain_form(event.data.get("sku") or "") == plain_form(write.key_data["sku"]):
-                self.results[write.key] = Result(event=event)
+                self._results[write.key] = Result(event=event)
         self._send(groups)
-        return [self.results.get(write.key) or Result() for write in writes]
+        return [self._results.get(write.key) or Result() for write in writes]
+
+    # -- finding the product
+
+    def _look_up(self, skus: list[str], status: str = "any") -> dict[str, list[Item]]:
+        """Products by their stored SKU, which the shop compares without regard to case."""
+        skus = [stored for sku in skus if (stored := stored_sku(sku))]
+        plain = [sku for sku in skus if "," not in sku]
+        lists = [",".join(plain[start : start + SKUS_PER_LOOKUP]) for start in range(0, len(plain), SKUS_PER_LOOKUP)]
+        found: dict[str, dict[int, Item]] = defaultdict(dict)
+        for text in (*lists, *(sku for sku in skus if "," in sku)):
+            for item in self._api.all("products", QUERIES["products"] | {"sku": text, "status": status}):
+                found[item["sku"].casefold()][item["id"]] = item
+        return {sku: list(items.values()) for sku, items in found.items()}
+
+    def _placed(self, write: Write, found: dict[str, list[Item]]) -> Write:
+        """A write without a reference, with that of the product that has its SKU.  It may get its result instead."""
+        sku = write.key_data["sku"]
+        unusable = values.unusable_sku(sku)
+        items = [] if unusable else found.get(stored_sku(sku).casefold(), [])
+        stranger = self._is_another_records(sku, items[0]) if items else ""
+        if (write.deleted and stranger) or (not items and (write.deleted or not self._flow.creates)):
+            self._results[write.key] = Result()
+        elif reason := unusable or _shared_sku(items) or stranger:
+            self._results[write.key] = Result("rejected", reason)
+        elif items:
+            # The hub has never read this product, or its variations inherit from it.  So a null erases nothing.
+            keeps_values = self._two_way or items[0]["type"] == "variable"
+            changed = {name: value for name, value in write.changed.items() if value is not None or not keeps_values}
+            return replace(write, ref=_ref(items[0]), changed=changed)
+        return write
+
+    def _is_another_records(self, sku: str, item: Item) -> str:
+        """Why the product that the shop has found for a SKU is not that record's, or ""."""
+        theirs = item["sku"]
+        if theirs != sku and (self._has_record(self._flow, theirs) or (self._two_way and theirs != stored_sku(sku))):
+            return (
+                f"WooCommerce takes the SKU {sku!r} for {theirs!r}, which its product {item['id']} has. Nothing was "
+                "written. If they are one product, delete one of the two records or spell them alike; otherwise give "
+                "this one another SKU."
+            )
+        if self._two_way and not is_record("products", item):
+            return (
+                f"{sku!r} is the SKU of the variable product {item['id']}, of which only the variations are records. "
+                "Nothing was written. Leave this record out with `where` in the flow that brings it."
+            )
+        return ""
+
+    # -- comparing
+
+    def _compared(self, writes: list[Write]) -> list[Write]:
+        """The API has no compare-and-set.  Reading first leaves only a moment in which an edit can be overwritten."""
+        chosen = [w for w in writes if self._two_way and w.ref and (w.known.keys() | w.changed.keys()) & {*COMPARED}]
+        reduced = {}
+        for write, event in zip(chosen, self._reader.read("products", [w.ref for w in chosen]), strict=True):
+            if event.deleted or _has_other_values(event.data, write):
+                self._results[write.key] = Result("stale", "The product has changed in the shop.", event)
+                continue
+            changed, reason = values.with_both_prices(write.changed, write.data, event.data)
+            self._held_back[write.key] = reason
+            # Without what the shop has already, a repeat does not open that moment again.
+            if changed := {name: value for name, value in changed.items() if not _has(event.data, name, value)}:
+                reduced[write.key] = replace(write, changed=changed)
+            else:
+                self._results[write.key] = Result("rejected" if reason else "ok", reason, event)
+        return [reduced.get(write.key, write) for write in writes]
+
+    # -- sending
+
+    def _delete(self, write: Write) -> Result:
+        """One request each, because a batch would bypass the trash.  Staff cannot restore a variation from there."""
+        parent_id, number = write.ref
+        query = {"force": "true"} if parent_id or write.erase else {}
+        try:
+            self._api.call("DELETE", f"{path_of('products', parent_id)}/{number:d}", query)
+        except Refused as error:
+            if error.status in (400, 501) and not is_gone(error.code):
+                return Result("rejected", str(error))
+            if not is_gone(error.code):
+                raise
+        return Result(event=as_current(deletion("products", number, parent=parent_id)))
 
     def _send(self, groups: dict[int, list[Write]]) -> None:
         """`groups` are by the id of the parent, or under 0."""
@@ -69,125 +171,119 @@ class Writer:
             for start in range(0, len(group), PAGE):
                 self._batch(parent_id, group[start : start + PAGE])
 
-    def _look_up(self, skus: list[str]) -> dict[str, list[int]]:
-        """References by SKU, which the shop compares without regard to case."""
-        plain = [sku for sku in skus if "," not in sku]
-        lists = [",".join(plain[start : start + SKUS_PER_LOOKUP]) for start in range(0, len(plain), SKUS_PER_LOOKUP)]
-        return {
-            item["sku"].casefold(): [item["parent_id"] if item["type"] == "variation" else 0, item["id"]]
-            for text in (*lists, *(sku for sku in skus if "," in sku))
-            for item in self.api.all("products", {"sku": text})
-        }
-
-    def _compare(self, writes: list[Write]) -> dict[str, Write]:
-        """The API has no compare-and-set.  Reading first leaves only a moment in which an edit can be overwritten.
-
-        Stock is left out: a product that sells all the time would never be written.  Returns the writes, by key,
-        without the texts that the shop has already, so that a repeat does not open that moment again.
-        """
-        lacking = {}
-        writes = [write for write in writes if self.two_way and write.known.keys() & TEXT]
-        for write, event in zip(writes, reader.fetch(self.api, "products", [w.ref for w in writes]), strict=True):
-            if event.deleted or any(
-                not (_same(event.data[name], write.known[name]) or _same(event.data[name], write.changed.get(name)))
-                for name in write.known.keys() & TEXT & event.data.keys()
-            ):
-                self.results[write.key] = Result("stale", "The product has changed in the shop.", event)
-            elif changed := {name: value for name, value in write.changed.items() if not _has(event.data, name, value)}:
-                lacking[write.key] = replace(write, changed=changed)
-            else:
-                self.results[write.key] = Result(event=event)
-        return lacking
-
-    def _delete(self, write: Write) -> Result:
-        """One request each, because a batch would bypass the trash.  Variations have no trash."""
-        parent_id, number = write.ref
-        query = {"force": "true"} if parent_id or write.erase else {}
-        try:
-            self.api.call("DELETE", f"{reader.path_of('products', parent_id)}/{number:d}", query)
-        except Refused as error:
-            if error.status in (400, 501) and not is_gone(error.code):
-                return Result("rejected", str(error))
-            if not is_gone(error.code):
-                raise
-        return Result(event=_current(deletion("products", number, parent=parent_id)))
-
     def _batch(self, parent_id: int, writes: list[Write]) -> None:
-        parent = self.api.by_id("products", [parent_id]).get(parent_id) if parent_id else None
+        parent = self._api.by_id("products", [parent_id], QUERIES["products"]).get(parent_id) if parent_id else None
         if parent_id and not parent:
-            self.results |= {write.key: _gone(write) for write in writes}
+            self._results |= {write.key: _gone(write) for write in writes}
             return
         actions = {"create": [w for w in writes if not w.ref], "update": [w for w in writes if w.ref]}
         body = {action: [self._fields(write) for write in group] for action, group in actions.items() if group}
-        response = self.api.call("POST", f"{reader.path_of('products', parent_id)}/batch", body=body)
+        response, locked = self._api.call("POST", f"{path_of('products', parent_id)}/batch", body=body), []
         for action in body:
             items = response.get(action) if isinstance(response, dict) else None
             if not isinstance(items, list) or len(items) != len(actions[action]):
                 raise Unavailable("WooCommerce did not report on each item of a batch. Look at the site's error log.")
             for write, item in zip(actions[action], items, strict=True):
-                self.results[write.key] = _result(write, item, parent)
+                self._results[write.key] = self._result(write, item, parent)
+                if not write.ref and (item.get("error") or {}).get("code") == SKU_IS_LOCKED:
+                    locked.append(write)
+        self._restore(locked)
+
+    def _restore(self, writes: list[Write]) -> None:
+        """The SKU of a product in the trash cannot be used again, so that product is taken out and overwritten."""
+        found, restorable = self._look_up([write.key_data["sku"] for write in writes], "trash"), []
+        for write in writes:
+            item = found.get(stored_sku(write.key_data["sku"]).casefold(), [None])[-1]
+            if item is None:
+                self._results[write.key].status = "retry"
+            elif item["type"] == "simple":
+                restorable.append(replace(write, ref=_ref(item), changed=self._as_new(write)))
+            else:  # only WordPress's own command brings back a product's variations
+                reason = (
+                    f"The {item['type']} product {item['id']} in the shop's trash has this SKU. Restore it or delete "
+                    "it permanently, and replay this letter."
+                )
+                self._results[write.key] = Result("rejected", reason)
+        self._send({0: restorable})
+
+    def _as_new(self, write: Write) -> Item:
+        """The fields that leave nothing of what the flow had written before the deletion."""
+        written = {path for name, path in self._flow.map.items() if name not in self._flow.read_only}
+        fields = dict.fromkeys(written & {*values.AMOUNTS, *DESCRIPTIONS}) | {"status": "publish"}
+        if STOCK in written or STOCK in write.data:
+            fields |= {"manage_stock": write.data.get(STOCK) is not None}
+        return fields | write.data | write.key_data
 
     def _fields(self, write: Write) -> Item:
         fields = {**write.changed, "id": write.ref[1]} if write.ref else {**write.data, **write.key_data}
         for name in fields.keys() & TEXT:
-            fields[name] = _text(fields[name])
+            fields[name] = to_html(as_text(fields[name])) if name == "name" else as_text(fields[name])
         if isinstance(fields.get("dimensions"), dict):
-            fields["dimensions"] = {name: _text(value) for name, value in fields["dimensions"].items()}
-        quantity = fields.pop("stock_quantity", None)
-        if quantity is not None:
-            fields["stock_quantity"] = (
-                int(quantity) if isinstance(quantity, Decimal | float) and quantity % 1 == 0 else quantity
-            )
-            if not write.ref or self.flow.options.manage_stock:
+            fields["dimensions"] = {name: as_text(value) for name, value in fields["dimensions"].items()}
+        if (level := values.number(fields.pop(STOCK, None))) is not None:
+            fields[STOCK] = int(level) if level == level.to_integral_value() else level
+            if not write.ref or self._flow.options.manage_stock:
                 fields.setdefault("manage_stock", True)
         return fields
+
+    def _result(self, write: Write, item: Item, parent: Item | None) -> Result:
+        if error := item.get("error"):
+            if write.ref and is_gone(error.get("code", "")):
+                return _gone(write)
+            details = error.get("data") or {}
+            other = f" Product {details['resource_id']} has it." if "resource_id" in details else ""
+            status = details.get("status", 400)
+            return Result(
+                "retry" if status >= 500 else "rejected", f"{error.get('message')}{other} ({error.get('code')})"
+            )
+        event = as_current(translate("products", item, parent))
+        if event.deleted:
+            return Result("stale", "The product is in the shop's trash.", event)
+        sent = write.changed if write.ref else write.data
+        reason = self._held_back.get(write.key) or values.ignored(sent, event.data)
+        if not reason and self._flow.options.variation_names:
+            reason = values.ignored_name(sent, event.data)
+        return Result("rejected" if reason else "ok", reason, event)
 
 
 def _old_sku(write: Write) -> str:
     return str((write.previous or {})["sku"])
 
 
-def _result(write: Write, item: Item, parent: Item | None) -> Result:
-    if error := item.get("error"):
-        if write.ref and is_gone(error.get("code", "")):
-            return _gone(write)
-        temporary = (error.get("data") or {}).get("status", 400) >= 500
-        return Result("retry" if temporary else "rejected", f"{error.get('message')} ({error.get('code')})")
-    event = _current(translate("products", item, parent))
-    if event.deleted:
-        return Result("stale", "The product is in the shop's trash.", event)
-    if write.changed.get("stock_quantity") is not None and "stock_quantity" not in event.data:
-        reason = (
-            "WooCommerce ignored the stock level, because this product does not manage its own stock. Other fields "
-            "were written. Enable stock management for it, or set manage_stock = true in the flow."
-        )
-        return Result("rejected", reason, event)
-    return Result(event=event)
+def _ref(item: Item) -> list[int]:
+    return [item["parent_id"] if item["type"] == "variation" else 0, item["id"]]
+
+
+def _shared_sku(items: list[Item]) -> str:
+    if len(items) < 2:
+        return ""
+    numbers = " and ".join(str(item["id"]) for item in items)
+    return f"Products {numbers} have the same SKU {items[0]['sku']!r}. Give all but one of them another in the shop."
 
 
 def _gone(write: Write) -> Result:
-    event = _current(deletion("products", write.ref[1], parent=write.ref[0]))
+    event = as_current(deletion("products", write.ref[1], parent=write.ref[0]))
     return Result("stale", "The product was deleted in the shop.", event)
 
 
-def _current(event: Event) -> Event:
-    event.current = True
-    return event
+def _has_other_values(item: Item, write: Write) -> bool:
+    """Whether a field has neither the value that the write is based on, nor the one that it brings.
 
-
-def _text(value: Any) -> str:
-    return "" if value is None else format(value, "f") if isinstance(value, Decimal) else str(value)
+    A stock level must be the former, since a sale can make it the latter.
+    """
+    differing = (
+        name for name in write.known.keys() & COMPARED & item.keys() if not _same(item[name], write.known[name])
+    )
+    return any(name == STOCK or not _same(item[name], write.changed.get(name)) for name in differing)
 
 
 def _has(item: Item, name: str, value: Any) -> bool:
-    if name not in TEXT or name not in item:
+    if name not in COMPARED or name not in item:
         return False
-    return _same(item[name], value) if name in NUMBERS_AS_TEXT else item[name] == _text(value)
+    return _same(item[name], value) if name in (*NUMBERS_AS_TEXT, STOCK) else item[name] == as_text(value)
 
 
 def _same(one: Any, other: Any) -> bool:
-    one, other = _text(one), _text(other)
-    try:
-        return one == other or Decimal(one) == Decimal(other)
-    except InvalidOperation:
-        return False
+    return as_text(one) == as_text(other) or (
+        values.number(one) is not None and values.number(one) == values.number(other)
+    )

@@ -1,0 +1,37 @@
+"""Finds two products with one SKU.  The API refuses that, but an import or a plugin can cause it.
+
+The product that was first read under a SKU is noted.  When another one shows up, the shop is asked about both.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from crdtsync.hub.connector import Event, Notes
+
+
+def without_duplicates(events: list[Event], notes: Notes, read: Callable[[Sequence[Any]], list[Event]]) -> list[Event]:
+    """The events, with an error in place of each product that has another's SKU.  `read` takes references."""
+    return [_checked(event, notes, read) for event in events]
+
+
+def _checked(event: Event, notes: Notes, read: Callable[[Sequence[Any]], list[Event]]) -> Event:
+    if event.resource != "products" or event.deleted or event.error or not (sku := event.data.get("sku")):
+        return event
+    name = f"owner of {sku}"
+    owner = notes.get(name)
+    if owner is not None and owner[1] == event.ref[1]:
+        return event
+    if owner is not None:
+        first, second = (each.data.get("sku") == sku for each in read([owner, event.ref]))
+        if first and second:
+            error = (
+                f"Products {owner[1]} and {event.ref[1]} have the same SKU {sku!r}. The hub follows {owner[1]}. Give "
+                "one of them another SKU in the shop, and replay this letter."
+            )
+            return Event("products", {"id": event.ref[1], "sku": sku}, ref=event.ref, error=error)
+        if first:  # the event is from before a change of SKUs
+            return event
+    notes.put(name, event.ref)
+    return event

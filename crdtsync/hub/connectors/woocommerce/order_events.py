@@ -1,0 +1,110 @@
+"""Turns an order into an event: what each line has taken from stock, and from whose."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+
+from crdtsync.hub.connector import Event, Notes
+from crdtsync.hub.connectors.woocommerce.events import MALFORMED, Item, malformed, meta_of, seconds, translate
+from crdtsync.hub.connectors.woocommerce.order_object import (
+    DRAFTS,
+    amount,
+    order_object,
+    refunded_units,
+    restocked_units,
+)
+from crdtsync.hub.spec import Flow
+
+UNSOLD = ("pending", "cancelled", "failed", *DRAFTS)  # an order with one of these statuses holds no stock
+OF_PARENT, WITHOUT_SKU = "parent", "own, without a SKU"  # whose stock a variation sells, unless plainly its own
+
+
+class OrderEvents:
+    """An order's line does not show whose stock it has taken, so that is noted when its variation is read."""
+
+    def __init__(self, flows: Sequence[Flow], notes: Notes) -> None:
+        self._notes = notes
+        self._has_object = any(flow.resource == "orders" and not flow.movements for flow in flows)
+        self._follows_levels = any(flow.resource == "products" and _may_have_levels(flow) for flow in flows)
+
+    def note_variation(self, data: Item) -> None:
+        name, stock = f"stock of {data['id']}", None
+        if data.get("manage_stock") == "parent":
+            stock = OF_PARENT
+        elif data.get("manage_stock") is True and not data.get("sku"):
+            stock = WITHOUT_SKU
+        if self._notes.get(name) != stock:
+            self._notes.put(name, stock)
+
+    def needs_refunds(self, item: Item) -> bool:
+        """Whether the event would say more with the refunds' lines and times, which take a request of their own."""
+        try:
+            return bool(item.get("refunds")) and (self._has_object or any(map(restocked_units, item["line_items"])))
+        except MALFORMED:
+            return False
+
+    def event(self, item: Item, refunds: list[Item] | None = None) -> Event:
+        """An order in the trash is a deletion that has all its data, since it keeps the stock that it has taken."""
+        event = translate("orders", item)
+        if event.error:
+            return event
+        try:
+            lines = [self._line(item, line, refunds or []) for line in item["line_items"]]
+            sold_at = seconds(item.get("date_created_gmt")) or event.version
+            event.data = {**item, "stock_lines": [line for line in lines if line], "stock_time": sold_at}
+            if self._has_object and not event.deleted:
+                event.data["order"] = order_object(item, refunds)
+        except MALFORMED as error:
+            return malformed("orders", item, error)
+        return event
+
+    def _line(self, item: Item, line: Item, refunds: list[Item]) -> Item | None:
+        """None for a line that has neither a SKU nor stock, such as a gift wrap."""
+        reduced = meta_of(line).get("_reduced_stock")  # the shop's own count, net of restocked refunds
+        if not line.get("sku") and reduced is None:
+            return None
+        taken = _whole(amount(reduced))
+        sold = taken if reduced is not None else _whole(_units_by_status(item, line))
+        found = {name: line.get(name) for name in ("id", "sku", "product_id", "variation_id")}
+        found |= {"units": taken if self._follows_levels else sold, "sold": sold}
+        found["returns"] = _returns(line, refunds) if reduced is not None else []
+        return found | self._holders(line)
+
+    def _holders(self, line: Item) -> Item:
+        """The aliases of the records that may hold the line's stock, the likeliest first."""
+        product, variation = line.get("product_id"), line.get("variation_id")
+        if not variation:  # a line loses the id of a variation that is deleted, and of a product
+            return {"holders": [f"parents:{product}", f"products:{product}"] if product else []}
+        own, parent = f"products:{variation}", f"parents:{product}"
+        stock = self._notes.get(f"stock of {variation}")
+        if stock == WITHOUT_SKU:  # the line has the SKU of its product, whose stock it has not touched
+            return {"holders": [own], "sku": None}
+        return {"holders": [parent, own] if stock == OF_PARENT else [own, parent]}
+
+
+def _may_have_levels(flow: Flow) -> bool:
+    return not flow.map or bool(flow.transform) or any("stock_quantity" in path for path in flow.map.values())
+
+
+def _units_by_status(item: Item, line: Item) -> Decimal:
+    """What a line would hold if its product managed stock."""
+    status = item["status"]
+    if status == "trash":
+        status = str(meta_of(item).get("_wp_trash_meta_status", "")).removeprefix("wc-")
+    was_never_paid = status == "refunded" and not item.get("date_paid_gmt")
+    return Decimal(0) if status in UNSOLD or was_never_paid else amount(line["quantity"]) - restocked_units(line)
+
+
+def _returns(line: Item, refunds: list[Item]) -> list[Item]:
+    """If only some refunds have restocked, the earliest are taken for those, so that no count is raised on a guess."""
+    left, returns = restocked_units(line), []
+    for refund in sorted(refunds, key=lambda refund: refund["id"]):
+        if units := min(left, refunded_units(refund)[line["id"]]):
+            returns.append({"amount": units, "at": seconds(refund["date_created_gmt"])})
+            left -= units
+    return returns
+
+
+def _whole(units: Decimal) -> int | Decimal:
+    return int(units) if units == int(units) else units

@@ -1,0 +1,147 @@
+"""Builds `order`, the typed form of an order that both shop connectors have."""
+
+from __future__ import annotations
+
+from collections import Counter
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any
+
+from crdtsync.hub.connectors.woocommerce.events import Item, meta_of, seconds
+from crdtsync.hub.connectors.woocommerce.texts import from_html
+
+SHIPMENT = "_crdtsync_shipment_"  # how the key of an order's metadata starts that holds a shipment
+DRAFTS = ("checkout-draft", "draft", "auto-draft")
+ADDRESS = {
+    "company": "company",
+    "line1": "address_1",
+    "line2": "address_2",
+    "postcode": "postcode",
+    "city": "city",
+    "region": "state",
+    "country": "country",
+    "phone": "phone",
+}
+
+
+def order_object(item: Item, refunds: list[Item] | None) -> Item:
+    """`refunds` are those of `/orders/ID/refunds`, if they were read."""
+    details = {refund["id"]: refund for refund in refunds or ()}
+    summaries = sorted(item.get("refunds") or (), key=lambda refund: refund["id"])
+    return {
+        "id": str(item["id"]),
+        "number": str(item.get("number", item["id"])),
+        "created_at": _moment(item.get("date_created_gmt")),
+        "status": status_of(item),
+        "payment": _payment(item),
+        "currency": item.get("currency"),
+        "total": amount(item.get("total")),
+        "shipping": amount(item.get("shipping_total")),
+        "tax": amount(item.get("total_tax")),
+        "note": _text(item.get("customer_note")),
+        "shipping_address": _address(item.get("shipping") or {}),
+        "billing_address": _address(item.get("billing") or {}),
+        "customer": _customer(item),
+        "lines": [_line(line) for line in item["line_items"]],
+        "refunds": [_refund(item, summary, details) for summary in summaries],
+    }
+
+
+def shipments_of(item: Item) -> dict[str, Item]:
+    """Those that a hub has written, by their keys in the order's metadata."""
+    return {key: value for key, value in meta_of(item).items() if key.startswith(SHIPMENT) and isinstance(value, dict)}
+
+
+def status_of(item: Item) -> str:
+    status = item["status"]
+    if status in DRAFTS:
+        return "draft"
+    if status == "cancelled":
+        return "cancelled"
+    if status == "completed" or any(shipment.get("is_last") for shipment in shipments_of(item).values()):
+        return "shipped"
+    if status == "refunded":
+        return "shipped" if item.get("date_completed_gmt") else "cancelled"
+    return "open"
+
+
+def amount(value: Any) -> Decimal:
+    return Decimal(str(value or 0))
+
+
+def refunded_amount(item: Item) -> Decimal:
+    return sum((abs(amount(refund.get("total"))) for refund in item.get("refunds") or ()), Decimal(0))
+
+
+def refunded_units(*refunds: Item) -> Counter[int]:
+    """By the id of the order's line."""
+    units = Counter[int]()
+    for line in (line for refund in refunds for line in refund.get("line_items") or ()):
+        if (number := meta_of(line).get("_refunded_item_id")) and line["quantity"]:
+            units[int(number)] += abs(line["quantity"])
+    return units
+
+
+def restocked_units(line: Item) -> int:
+    """Of all the line's refunds together.  The shop does not record which of them have restocked."""
+    return int(amount(meta_of(line).get("_restock_refunded_items")))
+
+
+def _payment(item: Item) -> str:
+    refunded = refunded_amount(item)
+    if refunded or item["status"] == "refunded":
+        return "refunded" if refunded >= amount(item.get("total")) else "partially_refunded"
+    if item["status"] == "failed":
+        return "failed"
+    if item.get("date_paid_gmt"):
+        return "paid"
+    return "authorized" if item["status"] == "on-hold" and item.get("transaction_id") else "pending"
+
+
+def _moment(text: str | None) -> datetime | None:
+    return datetime.fromtimestamp(seconds(text), UTC) if text else None
+
+
+def _text(value: str | None) -> str | None:
+    return from_html(value) if value else None
+
+
+def _address(address: Item) -> Item | None:
+    name = " ".join(filter(None, (address.get("first_name"), address.get("last_name"))))
+    found = {"name": _text(name)} | {ours: _text(address.get(theirs)) for ours, theirs in ADDRESS.items()}
+    return found if any(found.values()) else None
+
+
+def _customer(item: Item) -> Item | None:
+    billing, number = item.get("billing") or {}, item.get("customer_id")
+    found = {name: _text(billing.get(name)) for name in ("email", "first_name", "last_name", "phone")}
+    return {"id": str(number) if number else None} | found if number or any(found.values()) else None
+
+
+def _line(line: Item) -> Item:
+    """`price` is that of one unit before discounts, and `total` is after them.  Both are without tax."""
+    price = amount(line.get("subtotal", line.get("total"))) / (amount(line["quantity"]) or 1)
+    return {
+        "id": str(line["id"]),
+        "sku": line.get("sku") or None,
+        "title": _text(line.get("name")),
+        "quantity": line["quantity"],
+        "price": round(price, 2) if round(price, 2) == price else round(price, 6),
+        "total": amount(line.get("total")),
+        "tax": amount(line.get("total_tax")),
+    }
+
+
+def _refund(item: Item, summary: Item, details: dict[int, Item]) -> Item:
+    refund: Item = {"id": str(summary["id"]), "amount": abs(amount(summary.get("total")))}
+    refund["reason"] = _text(summary.get("reason"))
+    if (own := details.get(summary["id"])) is None:
+        return refund
+    restocked = {line["id"]: restocked_units(line) for line in item["line_items"]}
+    in_all, lines = refunded_units(*details.values()), []
+    for number, quantity in refunded_units(own).items():
+        line = {"line_id": str(number), "quantity": quantity}
+        if restocked.get(number) in (0, in_all[number]):  # none of the line's refunds has restocked, or each
+            line["restocked"] = bool(restocked[number])
+        lines.append(line)
+    return refund | {"created_at": _moment(own.get("date_created_gmt")), "lines": lines}

@@ -1,0 +1,106 @@
+"""What the writes to an order share, and the simplest of them: a note.
+
+The proof that a write has taken effect is in the shop.  It is a mark, made from the names of the system and the entity
+and the record's key, in the order's metadata or in an HTML comment within a note.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from xxhash import xxh3_64_hexdigest
+
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors.woocommerce.api import Api, Refused
+from crdtsync.hub.connectors.woocommerce.events import Item
+from crdtsync.hub.connectors.woocommerce.texts import as_text, to_html
+from crdtsync.hub.spec import Flow
+
+NOTE_BYTES_MAX = 65_000  # the database cuts off the rest
+TRUE = ("true", "t", "yes", "y", "1")
+
+
+class Rejected(Exception):
+    """One write cannot succeed as it is.  The message says what to do."""
+
+
+def digest(*parts: Any) -> str:
+    return xxh3_64_hexdigest(ascii(parts).encode())
+
+
+def as_id(value: Any) -> int | None:
+    """None unless the value can be one of the shop's ids."""
+    text = as_text(value)
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
+
+
+class OrderWriter:
+    """Applies the writes of a batch one by one, each to the order as it is just then."""
+
+    def __init__(self, api: Api, flow: Flow) -> None:
+        self.api, self.flow = api, flow
+
+    def write(self, writes: Sequence[Write]) -> list[Result]:
+        return [self._result(write) for write in writes]
+
+    def apply(self, order: Item, data: Item, mark: str) -> None:
+        """Raises Rejected."""
+        raise NotImplementedError
+
+    def _result(self, write: Write) -> Result:
+        if write.deleted or write.previous is not None:  # what has happened to an order is not taken back
+            return Result()
+        try:
+            self.apply(self._order(write.data), write.data, digest(self.flow.system, self.flow.entity, write.key))
+        except Rejected as error:
+            return Result("rejected", str(error))
+        except Refused as error:
+            if not error.is_about_the_item:
+                raise
+            return Result("rejected", str(error))
+        return Result()
+
+    def _order(self, data: Item) -> Item:
+        if (number := as_id(data.get("order_id"))) is None:
+            raise Rejected(f"`order_id` must be the shop's id of an order, not {data.get('order_id')!r:.80}.")
+        order = self.api.one(f"orders/{number:d}")
+        if order is None:
+            raise Rejected(f"The shop has no order {number}. `order_id` is its id there, which may not be its number.")
+        return order
+
+    def require_live(self, order: Item) -> None:
+        if order["status"] == "trash":
+            raise Rejected(
+                f"Order {order['id']} is in the shop's trash. Restore it and replay this letter, or drop it."
+            )
+
+    def is_passive(self, order: Item) -> bool:
+        """Whether its payment method is known to move no money when the order's status changes."""
+        method = order.get("payment_method")
+        return not method or method in self.api.settings.passive_gateways
+
+    def add_note(self, order: Item, kind: str, mark: str, text: str, *, to_customer: bool) -> None:
+        """Add a note, unless the order has one with this mark."""
+        path, comment = f"orders/{order['id']:d}/notes", f"<!-- crdtsync {kind} {mark} -->"
+        note = to_html(text) + comment
+        if len(note.encode(errors="replace")) > NOTE_BYTES_MAX:
+            raise Rejected(f"A note can have at most {NOTE_BYTES_MAX:,} bytes. Shorten the text.")
+        if not any(comment in each["note"] for each in self.api.call("GET", path)):
+            self.api.call("POST", path, body={"note": note, "customer_note": to_customer})
+
+    def update(self, order: Item, key: str, value: Item, status: str = "") -> None:
+        """Store a proof, and with the same request the status that it is the proof of."""
+        body: Item = {"meta_data": [{"key": key, "value": value}]} | ({"status": status} if status else {})
+        self.api.call("PUT", f"orders/{order['id']:d}", {"_fields": "id"}, body)
+
+
+class NoteWriter(OrderWriter):
+    """A note cannot be edited, so a record whose text has changed adds another."""
+
+    def apply(self, order: Item, data: Item, mark: str) -> None:
+        text, to_customer = as_text(data.get("text")), as_text(data.get("to_customer")).lower() in TRUE
+        if not text.strip():
+            raise Rejected("The note has no `text`.")
+        self.require_live(order)
+        self.add_note(order, "note", digest(mark, text, to_customer), text, to_customer=to_customer)
