@@ -60,6 +60,10 @@ VERIFY_REQUESTS = ROOT + "verify/"  # + flow: the id of an operator's last reque
 CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 have been converted
 TABLES = ROOT + "tables/"  # + digest of flow and resource: what the hub knows of a table that it follows
 IDS = ROOT + "ids/"  # + entity: the `Origins` of its keys, if it has local ids
+PEOPLE = ROOT + "people/"  # + entity/: which record a shop's customer is; see `mapping/people.py`
+LISTS = ROOT + "lists/"  # + digest of link and document: the elements that it had last
+LINES = ROOT + "lines/"  # + digest of entity, field and shipment/key: a line that the shipment has or had
+ACTIONS = ROOT + "actions/"  # + flow: when it began to ship, cancel or write notes
 GENERATED = ROOT + "generated/"  # + digest of entity and link: whether the table generates its key
 LARGE = ROOT + "large/"  # + entity: it has had a large value
 

@@ -90,7 +90,7 @@ def problems(config: HubConfig) -> Findings:
             yield from ((("flows", index, key), message) for key, message in _flow(config, flow))
 
 
-def _names(config: HubConfig, entity: Entity) -> set[str] | None:
+def field_names(config: HubConfig, entity: Entity) -> set[str] | None:
     """The fields and the columns of the key.  None if any column of a table can be a field."""
     flows = [flow for flow in config.flows if flow.entity == entity.name]
     if not flows or any(not flow.map and (flow.all_columns or not entity.fields) for flow in flows):
@@ -100,7 +100,7 @@ def _names(config: HubConfig, entity: Entity) -> set[str] | None:
 
 
 def _foreign_keys(config: HubConfig, entity: Entity) -> Findings:
-    names = _names(config, entity)
+    names = field_names(config, entity)
     for name, parent in entity.foreign_keys.items():
         keys, spec = ("entities", entity.name, "foreign_keys", name), entity.fields.get(name)
         if parent not in config.entities:
@@ -116,7 +116,7 @@ def _foreign_keys(config: HubConfig, entity: Entity) -> Findings:
 
 
 def _match(config: HubConfig, entity: Entity) -> Findings:
-    keys, names = ("entities", entity.name, "match"), _names(config, entity)
+    keys, names = ("entities", entity.name, "match"), field_names(config, entity)
     if not entity.match:
         return
     if entity.ids != "local":

@@ -12,6 +12,7 @@ is cached, so neither a rollback nor a restore can leave a wrong pair in memory.
 | `pairs`      | the pair table, and its SQL                                          |
 | `tables`     | one database's tables with local ids, and how they are set up        |
 | `matching`   | pairs existing rows by a natural key                                 |
+| `customers`  | pairs rows with the customers that shops have brought                |
 | `reading`    | translates events                                                    |
 | `restores`   | tells a new row from a lost one that had its id                      |
 | `writing`    | translates writes, and gives ids to new rows                         |

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from crdtsync.errors import ConfigError
 from crdtsync.hub import state
 from crdtsync.hub.config.ids import IdColumns
+from crdtsync.hub.config.shops import has_shop_ids, numbering_flows
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.pages import chunks
 from crdtsync.hub.records.work import Work
@@ -25,7 +26,8 @@ class Origins(NamedTuple):
 def origins_of(config: HubConfig, store: State, entity: str) -> Origins:
     if (stored := store.rows.get(state.IDS + entity)) is not None:
         return Origins(*stored)
-    readers = [flow.system for flow in config.flows if flow.entity == entity and flow.inbound]
+    flows = [flow for flow in config.flows if flow.entity == entity and not has_shop_ids(config, flow)]
+    readers = [flow.system for flow in flows if flow.inbound]
     before = store.rows.get(state.CONFIG, {"flows": []})["flows"] if _has_records(store, entity) else []
     shared = list(dict.fromkeys(flow["system"] for flow in before if flow["entity"] == entity))
     return Origins(next(iter([name for name in readers if name in shared] or readers), ""), shared)
@@ -40,7 +42,13 @@ def store_origins(config: HubConfig, store: State) -> None:
     for name, entity in config.entities.items():
         is_stored = store.rows.get(state.IDS + name) is not None
         if entity.ids == "local" and not is_stored:
-            store.rows.put(state.IDS + name, list(origins_of(config, store, name)))
+            origins = origins_of(config, store, name)
+            if shops := [system for system in origins.shared if numbering_flows(config, system, name)]:
+                raise ConfigError(
+                    f"{config.where('entities', name, 'ids')}: {name} has records under the ids of {shops[0]}, which "
+                    "local ids would double. Give the entity another name, or keep its shared ids."
+                )
+            store.rows.put(state.IDS + name, list(origins))
         elif entity.ids != "local" and is_stored and _has_records(store, name):
             raise ConfigError(
                 f"{config.where('entities', name, 'ids')}: {name} has had local ids, so rows with the same id can be "

@@ -119,8 +119,8 @@ class Pairs:
     def keys(self, ids: Collection[int]) -> Keys:
         found: list[Pair] = []
         for some in chunks(ids, ROWS_AT_ONCE):
-            found += self._stored(some)
-            reuses = self.db.reuses(self.flow, some)
+            found += (stored := self._stored(some))
+            reuses = set(map(tuple, self.db.reuses(self.flow, some))) - {(pair.id, pair.since) for pair in stored}
             found += [Pair(id, since, self.spelling.reused_key(id, since)) for id, since in reuses]
         return Keys(self.spelling, found)
 
@@ -146,6 +146,14 @@ class Pairs:
     def add(self, pairs: Collection[Pair]) -> None:
         assert self.table is not None
         self.table.insert(self.flow.resource, pairs)
+
+    def replace(self, pairs: Collection[Pair]) -> None:
+        """Like `add`, where a row may have a pair from the same version on."""
+        assert self.table is not None
+        resource = self.db.text(self.flow.resource)
+        for id, since, _ in pairs:
+            self.db.query(f"DELETE FROM {self.table.sql} WHERE resource = {resource} AND id = {id} AND since = {since}")
+        self.add(pairs)
 
     def remove(self, ids: Collection[int]) -> None:
         assert self.table is not None

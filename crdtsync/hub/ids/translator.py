@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Any
 
 from crdtsync.hub.catalogue import Catalogue
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
+from crdtsync.hub.config.shops import customer_entities
 from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.ids import origins, restores
+from crdtsync.hub.ids.checks import match_columns
+from crdtsync.hub.ids.customers import CustomerTable
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.ids.tables import Tables
 from crdtsync.hub.ids.writing import Writer
+from crdtsync.hub.mapping.people import People
+from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.state import State
 
@@ -27,18 +33,23 @@ def connect(
     connector = connector_with_state(config, system, store)
     if has_record is not None:
         connector.has_record = has_record
-    return Translator(config, store, connector) if id_columns(config, system) else connector
+    if not id_columns(config, system):
+        return connector
+    return Translator(config, store, connector, meets_customers=has_record is not None)
 
 
 class Translator(Connector):
     marks_own_writes = True
     scans_cheaply = True
 
-    def __init__(self, config: HubConfig, store: State, inner: Connector) -> None:
+    def __init__(self, config: HubConfig, store: State, inner: Connector, *, meets_customers: bool) -> None:
+        """`meets_customers`: it belongs to the running hub, which alone decides who a new customer is."""
         super().__init__(inner.system, inner.flows, inner.folder)
         self._config, self._store, self._inner = config, store, inner
         self._tables = Tables(config, store, inner)
         self._reader = Reader(self._tables)
+        entities = customer_entities(config) & self._tables.local.keys() if meets_customers else ()
+        self._people = {entity: People(store, entity, Cipher.of(config)) for entity in entities}
         self._in_transaction = self._is_locked = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
         vars(self)["has_json_null"] = inner.has_json_null  # which differs between databases, unlike the two above
@@ -64,6 +75,18 @@ class Translator(Connector):
     def _translates(self, flow: Flow) -> bool:
         return flow.resource in self._tables.columns and holds_rows(self._config, flow)
 
+    def _customer_table(self, entity: str) -> CustomerTable | None:
+        if entity not in self._people or (pairs := self._tables.logged_pairs(entity)) is None:
+            return None
+        columns, has_record = match_columns(self._config, pairs.flow), partial(self._inner.has_record, pairs.flow)
+        return CustomerTable(pairs, self._people[entity], columns, has_record)
+
+    @contextmanager
+    def _adding_pairs(self) -> Iterator[None]:
+        with nullcontext() if self._in_transaction else self._inner.transaction():
+            self._tables.pair_table.lock()
+            yield
+
     # -- reading
 
     def stream(self, position: Any) -> Iterator[Page]:
@@ -86,6 +109,9 @@ class Translator(Connector):
                 both = list(zip(page.events, events, strict=True))
                 if restores.pair_newcomers(self._config, self._store, pairs, kinds, both):
                     events = self._reader.logged(page.events)
+            if (customers := self._customer_table(entity)) is not None:
+                customers.meet(page.events, self._adding_pairs, is_log=True)
+                events = self._reader.logged(page.events)
         return events
 
     def _watch(self) -> None:
@@ -108,7 +134,11 @@ class Translator(Connector):
         return self._present(flow, self._inner.fetch(flow, refs))
 
     def _present(self, flow: Flow, events: list[Event]) -> list[Event]:
-        return self._reader.present(events) if self._translates(flow) else events
+        if not self._translates(flow):
+            return events
+        if flow.inbound and (customers := self._customer_table(flow.entity)) is not None:
+            customers.meet(events, self._adding_pairs, is_log=False)
+        return self._reader.present(events)
 
     # -- writing
 
@@ -141,7 +171,7 @@ class Translator(Connector):
         if not self._is_locked and self._tables.pairs(flow.entity) is not None:
             self._tables.pair_table.lock()
             self._is_locked = True
-        results = Writer(self._inner, self._tables, flow).write(writes)
+        results = Writer(self._inner, self._tables, flow, self._customer_table(flow.entity)).write(writes)
         events = iter(self._reader.present([result.event for result in results if result.event is not None]))
         return [
             result if result.event is None else dataclasses.replace(result, event=next(events)) for result in results

@@ -9,6 +9,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Connector, Event, Result, Write
 from crdtsync.hub.connectors.sql import KEY_TAKEN
+from crdtsync.hub.ids.customers import CustomerTable
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.pairs import Pair, Pairs
 from crdtsync.hub.ids.tables import Tables
@@ -20,8 +21,8 @@ Batch = dict[int, Write]  # by the place in the whole batch
 class Writer:
     """The events of its results still have the database's ids."""
 
-    def __init__(self, connector: Connector, tables: Tables, flow: Flow) -> None:
-        self._connector, self._tables, self._flow = connector, tables, flow
+    def __init__(self, connector: Connector, tables: Tables, flow: Flow, customers: CustomerTable | None) -> None:
+        self._connector, self._tables, self._flow, self._customers = connector, tables, flow, customers
         self._table = tables.columns[flow.resource]
         self._own = tables.pairs(flow.entity) if self._table.id else None
         self._references = {
@@ -130,11 +131,23 @@ class Writer:
                 self._results[place] = Result()
             else:
                 new[place] = write
+        known |= self._adopted(new)
         self._apply(known)
         present = (batch[place] for place in known if self._results[place].status == "ok" and not batch[place].deleted)
         self._vacant[self._flow.entity].difference_update(self._key(write.key_data) for write in present)
         if new:
             self._insert(self._own, new)
+
+    def _adopted(self, new: Batch) -> Batch:
+        """Take those customers out of `new` whom the table has already.  If it is read, its values stand for now."""
+        ids = self._customers.adopt(list(new.values())) if self._customers and new else {}
+        self._ids[self._flow.entity] |= ids
+        adopted = {}
+        for place in [place for place, write in new.items() if self._key(write.key_data) in ids]:
+            write = new.pop(place)
+            write = dataclasses.replace(write, only_new=False, changed={} if self._table.is_read else write.changed)
+            adopted[place] = self._translated(write, ids[self._key(write.key_data)])
+        return adopted
 
     def _apply(self, batch: Batch) -> None:
         if batch:

@@ -10,6 +10,7 @@ from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connector_faults import check_results, describe
 from crdtsync.hub.json_null import as_none
+from crdtsync.hub.mapping.shop_ids import CustomerMapper
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.pages import Item
 from crdtsync.hub.spec import Flow
@@ -39,6 +40,7 @@ class Writer:
     def __init__(self, flow: Flow, planner: Planner, worker: Worker) -> None:
         self._flow, self._planner, self._worker = flow, planner, worker
         self._may_have_json_null = copies_json_null(worker.pipeline.config, flow)
+        self._mapper = worker.pipeline.routes[flow.name].mapper
         self._free_at = 0.0  # when the rate limit allows the next write
 
     def write(self, items: list[Item]) -> list[Result]:
@@ -88,4 +90,8 @@ class Writer:
                 return [Result("retry", f"The connector failed with {describe(error)}")]
             return [*self._call(items[: len(items) // 2]), *self._call(items[len(items) // 2 :])]
         check_results(results, writes)
+        if isinstance(self._mapper, CustomerMapper):
+            for write, result in zip(writes, results, strict=True):
+                if result.status == "ok" and result.event is not None:
+                    self._mapper.learn(write.key, result.event)
         return results

@@ -14,9 +14,12 @@ from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub import state
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.shops import is_action
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
+from crdtsync.hub.outbound.actions.delivery import ActionDelivery
+from crdtsync.hub.outbound.actions.starts import note_starts
 from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
@@ -55,6 +58,7 @@ class Hub:
         self.pipeline.stop_merging()
         reconfiguration.check(self.pipeline)
         store_origins(config, self.pipeline.state)
+        note_starts(config, self.pipeline.state)
         self._roles = Roles(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending
@@ -207,10 +211,10 @@ class Hub:
         with closing(new_connector(pipeline.config, role)) as connector:
             ordered = [route for route in states if connector.can("transaction") and not route.flow.dry_run]
         database = DatabaseWriters(pipeline, ordered, source)
-        deliveries = {
-            route.flow.name: database.members.get(route.flow.name) or Delivery(pipeline, route, source)
-            for route in states
-        }
+        deliveries: dict[str, Delivery] = {}
+        for route in states:
+            kind = ActionDelivery if is_action(pipeline.config, route.flow) else Delivery
+            deliveries[route.flow.name] = database.members.get(route.flow.name) or kind(pipeline, route, source)
         workers = [*source.workers.values(), *database.workers, *(delivery.worker for delivery in deliveries.values())]
         workers += [ChangeDelivery(pipeline, route).worker for route in routes if route.flow.deliver == "changes"]
         verifier = Verifier(pipeline, role, source, deliveries, self._budget)

@@ -12,6 +12,7 @@ from contextlib import closing
 from crdtsync.hub import state
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.outbound.actions.starts import is_backfilled
 from crdtsync.hub.outbound.backlog import has_position
 from crdtsync.hub.outbound.ordered.tables import Tables
 from crdtsync.hub.pipeline import Pipeline
@@ -40,12 +41,9 @@ class FirstCopy:
     def is_read(self) -> bool:
         """Whether the hub has all the records that the entity's sources had."""
         if not self._read_at:
-            self._unread = [source for source in self._unread if not self._is_backfilled(source)]
+            self._unread = [source for source in self._unread if not is_backfilled(self._pipeline.state, source)]
             self._read_at = 0 if self._unread else time.time()
         return bool(self._read_at)
-
-    def _is_backfilled(self, source: Route) -> bool:
-        return bool(self._rows.get(state.BACKFILLS + source.flow.name, {}).get("complete") == source.fingerprint)
 
     def note(self, delivered_until: float) -> None:
         if not self.is_done and self.is_read() and delivered_until >= self._read_at:

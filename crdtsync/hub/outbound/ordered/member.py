@@ -17,6 +17,7 @@ from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.links.edit import fields_of
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Cursor
+from crdtsync.hub.outbound.actions.starts import is_backfilled, sources_about
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.delivery import MOVING_SECONDS, Delivery
 from crdtsync.hub.outbound.one_way import OneWay, RowSource
@@ -68,6 +69,8 @@ class Member(Delivery):
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in source.workers
         self._job = job
+        # A shipment that a backfill finds counts as old, so no new order comes before that is complete.
+        self._unread_actions = [] if self.first_copy.is_done else sources_about(pipeline, route.flow)
         self._backlog: Backlog | None = None
         self._requests: queues.Reader | None = None
         self._next_request = 0.0
@@ -83,7 +86,9 @@ class Member(Delivery):
             self.worker.state = "retrying" if self.worker.failures else "running"
 
     def may_write(self) -> bool:
-        return not self._is_held()
+        store = self._pipeline.state
+        self._unread_actions = [source for source in self._unread_actions if not is_backfilled(store, source)]
+        return not (self._unread_actions or self._is_held())
 
     # -- what is due
 

@@ -1,0 +1,60 @@
+"""Chooses a flow's mapper.  Lists in documents and a shop's own ids need more than the plain one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from crdtsync.hub.config import documents, shops
+from crdtsync.hub.config.ids import match_fields
+from crdtsync.hub.mapping.elements import ElementMapper
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.people import People
+from crdtsync.hub.mapping.shop_ids import ActionMapper, CustomerMapper, OrderMapper
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.state import State
+
+
+def mapper_for(config: HubConfig, flow: Flow, fields: Mapping[str, Fields], store: State | None) -> Mapper:
+    """`fields` are by entity.  Customers need the `store`."""
+    own, is_local = fields[flow.entity], shops.has_shop_ids(config, flow)
+    if shops.is_action(config, flow):
+        return _action_mapper(config, flow, own)
+    if is_local and shops.is_about_customers(flow) and store is not None:
+        return _customer_mapper(flow, own, store)
+    references: dict[str, CustomerMapper | None] = {}
+    for name, parent in flow.foreign_keys.items() if flow.resource == "orders" and not flow.movements else ():
+        if flows := shops.numbering_flows(config, flow.system, parent):
+            reader = max(flows, key=lambda other: bool(other.each))
+            is_customer = shops.is_about_customers(reader)
+            references[name] = _customer_mapper(reader, fields[parent], store) if is_customer and store else None
+    if is_local or references:
+        return OrderMapper(flow, own, is_local=is_local, references=references)
+    return ElementMapper(flow, own) if documents.readers_of(config, flow) else Mapper(flow, own)
+
+
+def _customer_mapper(flow: Flow, fields: Fields, store: State) -> CustomerMapper:
+    return CustomerMapper(flow, fields, People(store, flow.entity, fields.cipher), match_fields(fields.entity))
+
+
+def _action_mapper(config: HubConfig, flow: Flow, fields: Fields) -> ActionMapper:
+    name = next((name for name, path in flow.map.items() if path == shops.ORDER_ID), shops.ORDER_ID)
+    is_order = bool(shops.numbering_flows(config, flow.system, flow.entity))
+    is_local = bool(shops.numbering_flows(config, flow.system, flow.foreign_keys.get(name, "")))
+    return ActionMapper(flow, fields, shops.ACTIONS[flow.resource], is_order=is_order, is_local=is_local)
+
+
+def further_shape(config: HubConfig, flow: Flow) -> list[object]:
+    """What else belongs to a flow's fingerprint.  It is empty for a flow that release 0.2 could have."""
+    if flow.each or flow.lines:
+        return [flow.each, flow.lines]
+    return [  # its backfill serves them all
+        [other.entity, other.each, other.key, other.map, other.where, other.transform, sorted(other.fields)]
+        for other in documents.readers_of(config, flow)
+        if other.each
+    ]
+
+
+def keeps_keys(config: HubConfig, flow: Flow) -> bool:
+    """Whether a record's key means nothing to the system, so that a rename moves nothing there."""
+    return shops.is_action(config, flow) or shops.has_shop_ids(config, flow)

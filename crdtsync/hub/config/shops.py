@@ -1,0 +1,106 @@
+"""What a hub file's flows mean in a shop's order cycle, and the defaults that keep such a file short."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from crdtsync.hub.spec import Entity, Flow, HubConfig
+
+SHOPS = ("woocommerce", "shopify")  # the connectors that have the resources below
+NUMBERED = ("orders", "customers")  # resources whose ids the shop generates
+ORDER_ID = "order_id"
+# Resources to which a write is an action that cannot be taken back, each with the names in its writes.
+ACTIONS = {
+    "shipments": (ORDER_ID, "carrier", "tracking_number", "tracking_url"),
+    "cancellations": (ORDER_ID, "reason"),
+    "order_notes": (ORDER_ID, "text", "to_customer"),
+}
+BUYER = "order.customer"
+REFUND_LINES = ("order.refunds", "lines")
+
+_ADDRESS = ("name", "company", "line1", "line2", "postcode", "city", "region", "country", "phone")
+_ORDER = ("number", "created_at", "status", "payment", "currency", "total", "shipping", "tax", "note")
+_ORDER_MAP = {name: f"order.{name}" for name in _ORDER} | {"customer_id": f"{BUYER}.id"}
+_ADDRESS_MAP = {
+    f"{kind}_{name}": f"order.{kind}_address.{name}" for kind in ("shipping", "billing") for name in _ADDRESS
+}
+
+
+def _same(*names: str) -> dict[str, str]:
+    return {name: name for name in names}
+
+
+_ELEMENT_MAPS: dict[tuple[str, ...], dict[str, str]] = {
+    (BUYER,): _same("email", "first_name", "last_name", "phone"),
+    ("order.lines",): {ORDER_ID: "parent.order.id"} | _same("sku", "title", "quantity", "price", "total", "tax"),
+    ("order.refunds",): {ORDER_ID: "parent.order.id"} | _same("amount", "reason", "created_at"),
+    REFUND_LINES: {"refund_id": "parent.id"} | _same("line_id", "quantity", "restocked"),
+}
+
+
+def with_defaults(table: Mapping[str, Any], kind: str, entity: Entity) -> dict[str, Any]:
+    """A `[[flows]]` table of a system of this type, with what the order cycle fills in.  The connector adds more."""
+    if kind not in SHOPS or "movements" in table:
+        return dict(table)
+    defaults: dict[str, Any] = {}
+    if each := table.get("each"):
+        paths = tuple(map(str, each)) if isinstance(each, list) else (str(each),)
+        key = ["parent.id", "line_id"] if paths == REFUND_LINES else "id"
+        defaults = {"resource": "orders", "key": key, "map": _listed(_ELEMENT_MAPS.get(paths, {}), entity)}
+    elif entity.ids == "local" and table.get("resource") == "orders":
+        fields = _listed(_ORDER_MAP | _ADDRESS_MAP, entity)
+        defaults = {"map": fields, "deletes": False}  # a shop's tidying up must not empty the books
+    elif entity.ids == "local" and table.get("resource") == "customers":
+        defaults = {"map": _listed(_ELEMENT_MAPS[BUYER,], entity), "deletes": False}
+    return defaults | dict(table)
+
+
+def _listed(paths: dict[str, str], entity: Entity) -> dict[str, str]:
+    """Those of the fields that the entity lists.  Without a list, the usual ones and those in its `foreign_keys`."""
+    if entity.fields:
+        return {name: path for name, path in paths.items() if name in entity.fields}
+    usual = {name: path for name, path in paths.items() if name not in _ADDRESS_MAP and name != "phone"}
+    return {name: path for name, path in usual.items() if not name.endswith("_id") or name in entity.foreign_keys}
+
+
+def is_shop(config: HubConfig, system: str) -> bool:
+    return config.systems[system].type in SHOPS
+
+
+def is_action(config: HubConfig, flow: Flow) -> bool:
+    return is_shop(config, flow.system) and flow.resource in ACTIONS and flow.direction == "out"
+
+
+def has_shop_ids(config: HubConfig, flow: Flow) -> bool:
+    """Whether the flow's key is an id that a shop generates, of an entity with local ids."""
+    is_numbered = is_shop(config, flow.system) and flow.resource in NUMBERED and not flow.movements
+    return is_numbered and config.entities[flow.entity].ids == "local"
+
+
+def numbering_flows(config: HubConfig, system: str, entity: str) -> list[Flow]:
+    """Those by which a shop has its own ids for an entity."""
+    return [flow for flow in config.flows_of(system) if flow.entity == entity and has_shop_ids(config, flow)]
+
+
+def is_about_customers(flow: Flow) -> bool:
+    """Of a shop."""
+    return flow.resource == "customers" or flow.each in (BUYER, [BUYER])
+
+
+def customer_entities(config: HubConfig) -> set[str]:
+    """Those with local ids that hold a shop's customers."""
+    return {flow.entity for flow in config.flows if has_shop_ids(config, flow) and is_about_customers(flow)}
+
+
+def line_reference(config: HubConfig, flow: Flow) -> str:
+    """The field, or column of the key, by which a shipment's lines refer to it.  Empty unless there is just one."""
+    references = config.entities[flow.lines].foreign_keys if flow.lines in config.entities else {}
+    names = [name for name, entity in references.items() if entity == flow.entity]
+    return names[0] if len(names) == 1 else ""
+
+
+def sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
+    """The flows that read what an action is made of, from systems other than shops."""
+    readers = (other for other in config.flows if other.inbound and not (other.dry_run or other.movements))
+    return [each for each in readers if each.entity in (flow.entity, flow.lines) and not is_shop(config, each.system)]

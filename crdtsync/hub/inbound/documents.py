@@ -1,0 +1,247 @@
+"""The map stage for the flows of one system that read documents with lists in them, or a shop's customers.
+
+An event is one state of a whole document, whichever flow's backfill, repair or replay it comes from.  If any part of
+it cannot be mapped, all of it is quarantined.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from crdtsync.hub import expressions
+from crdtsync.hub.config import documents, shops
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.edits.stage import Reader, find_edits
+from crdtsync.hub.inbound.customers import Customers
+from crdtsync.hub.mapping.elements import ElementMapper
+from crdtsync.hub.mapping.shop_ids import CustomerMapper
+from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.pages import Arrival, Finding, Invalid, Outcome, Reading
+from crdtsync.hub.records.lists import Document, Listed, decode_document, digest_of, document_row
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import Flow, HubConfig
+
+DOCUMENTS_AT_ONCE = 50  # a page is stored in one batch, so that a kill leaves no half of a document
+RECORDS_IN_ONE_BATCH = 400  # a single document with more may not fit
+
+
+class _Records(NamedTuple):
+    """What one flow reads in a state of a document."""
+
+    values: dict[str, dict[str, Any]]  # by key
+    is_complete: bool
+
+
+class _Refused(Exception):
+    def __init__(self, flow: Flow, error: Invalid) -> None:
+        self.flow, self.error = flow, error
+
+
+class Documents:
+    """Use it under the pipeline's lock."""
+
+    def __init__(self, config: HubConfig, routes: Sequence[Route], readers: Mapping[str, Reader]) -> None:
+        """`routes` are the system's inbound ones."""
+        self._readers, self._kinds = readers, list[_Kind | _Accounts]()
+        for route in routes:
+            family = [flow.name for flow in documents.readers_of(config, route.flow)]
+            if family[:1] == [route.flow.name]:
+                self._kinds.append(_Kind(config, [each for each in routes if each.flow.name in family]))
+            elif not family and isinstance(route.mapper, CustomerMapper):
+                self._kinds.append(_Accounts(route, route.mapper))
+        self.flows = {flow.name for kind in self._kinds for flow in kind.flows}  # which the other stages leave out
+
+    def add_findings(self, work: Work, arrivals: Sequence[Arrival], others: list[Finding]) -> list[Finding]:
+        """Find the edits of its flows.  Returns their findings and the `others`, in the order of the arrivals."""
+        if not self._kinds:
+            return others
+        findings, count = list(others), 0
+        for arrival in arrivals:
+            for kind in self._kinds:
+                flows = kind.flows
+                if flows[0].resource in ("", arrival.event.resource) and _is_for(arrival, flows):
+                    found = self._find(work, kind, arrival)
+                    findings += found
+                    count += len(found)
+                    work.atomic = len(arrivals) > 1 or count <= RECORDS_IN_ONE_BATCH
+        places = {id(arrival): place for place, arrival in enumerate(arrivals)}
+        return sorted(findings, key=lambda finding: places[id(finding.arrival)])
+
+    def _find(self, work: Work, kind: _Kind | _Accounts, arrival: Arrival) -> list[Finding]:
+        """At least one finding."""
+        first = kind.flows[0]
+        if arrival.duplicate:
+            return [Finding(arrival, first, "duplicate", [])]
+        if arrival.event.error:
+            return [Finding(arrival, first, "quarantined", [], Invalid(arrival.event.error))]
+        try:
+            readings, rows, otherwise = kind.read(work, arrival)
+        except _Refused as refusal:
+            return [Finding(arrival, refusal.flow, "quarantined", [], refusal.error)]
+        except Invalid as error:
+            return [Finding(arrival, first, "quarantined", [], error)]
+        findings = find_edits(readings, self._readers, work)
+        work.late |= rows
+        for finding in findings:
+            finding.arrival = arrival
+        return findings or [Finding(arrival, first, otherwise, [])]
+
+
+def _is_for(arrival: Arrival, flows: Sequence[Flow]) -> bool:
+    return not arrival.origin.flow or any(flow.name == arrival.origin.flow for flow in flows)
+
+
+class _Read(NamedTuple):
+    readings: list[Reading]
+    rows: dict[str, Any]  # to store once those are applied
+    outcome: Outcome  # if there are none
+
+
+class _Accounts:
+    """A shop's customers."""
+
+    def __init__(self, route: Route, mapper: CustomerMapper) -> None:
+        self.flows, self._mapping = [route.flow], FlowMapping(mapper)
+        self._customers = Customers(route, mapper, reads_accounts=True)
+
+    def read(self, work: Work, arrival: Arrival) -> _Read:
+        if not self._customers.meet_account(work, arrival):
+            return _Read([], {}, "unchanged")
+        # An alias that has another key now would be taken for a rename.
+        event = dataclasses.replace(arrival.event, aliases=())
+        return _Read([self._mapping.read(replace(arrival, event=event))], {}, "unchanged")
+
+
+class _Kind:
+    """The flows that read one kind of document."""
+
+    def __init__(self, config: HubConfig, routes: Sequence[Route]) -> None:
+        self._headers = [FlowMapping(route.mapper) for route in routes if not route.flow.each]
+        self._lists: list[ElementMapper] = []
+        self._buyers: list[tuple[CustomerMapper, Customers]] = []
+        for route in routes:
+            flow, mapper = route.flow, route.mapper
+            if isinstance(mapper, CustomerMapper):
+                others = shops.numbering_flows(config, flow.system, flow.entity)
+                reads_accounts = any(other.inbound and not other.each for other in others)
+                self._buyers.append((mapper, Customers(route, mapper, reads_accounts=reads_accounts)))
+            elif flow.each and isinstance(mapper, ElementMapper):
+                self._lists.append(mapper)
+        self.flows = sorted((route.flow for route in routes), key=lambda flow: bool(flow.each))
+        self._id = expressions.getter(self.flows[-1].document)
+        # The events of other systems may each have only some fields, so a late one still has news for its own record.
+        self._is_whole = connector_class(config.systems[self.flows[0].system].type).coarse_versions
+
+    def read(self, work: Work, arrival: Arrival) -> _Read:
+        """Raises Invalid and _Refused."""
+        event, headers = arrival.event, self._read_headers(arrival)
+        row = document_row(self.flows[0], self._identify(arrival, headers))
+        stored = work.get(row) if row in work.late else work.cached(row, decode_document)
+        document = replace(stored, lists=dict(stored.lists)) if stored else Document()
+        is_new = not document.lists and not arrival.origin.baseline
+        is_present = document.advance(arrival) or event.erase
+        if not is_present and (self._is_whole or event.deleted):
+            return _Read([], {}, "unchanged")
+        dated = replace(arrival, version=document.own_version, time=document.time) if is_present else arrival
+        is_gone = event.deleted or event.erase
+        is_left_out = bool(headers) and not is_gone and (headers[0].values is None or self._is_erased(work, headers[0]))
+        readings: list[Reading] = []
+        if is_gone:
+            is_deleted = event.erase or self.flows[0].deletes
+            for mapper in self._lists if is_deleted else ():
+                readings += self._changes(document, dated, mapper.flow, _Records({}, True), arrival.version)
+        elif not is_left_out:
+            lists = [(mapper.flow, _records(mapper, event.data)) for mapper in self._lists]
+            if self._buyers:
+                readings += self._read_buyers(work, dated, is_new)
+                headers = self._read_headers(arrival)  # now that its customer has a record
+            for flow, records in lists:
+                listed = document.lists.get(flow.entity)
+                if is_present or listed is None or arrival.version > listed.version:
+                    readings += self._changes(document, dated, flow, records, arrival.version)
+            document.lists.setdefault("", Listed())
+        for header in headers:
+            header.arrival = dated if self._is_whole else arrival
+        rows = {} if document == stored else {row: document}
+        return _Read([*headers, *readings], rows, "unchanged")
+
+    def _read_headers(self, arrival: Arrival) -> list[Reading]:
+        headers = [mapping.read(arrival) for mapping in self._headers]
+        for header in headers:
+            if error := header.error or header.values_error:
+                raise _Refused(header.flow, error)
+        return headers
+
+    def _identify(self, arrival: Arrival, headers: list[Reading]) -> str:
+        if headers:
+            id, path = headers[0].key, self.flows[0].key
+        else:
+            id, path = self._id(arrival.event.data), self.flows[-1].document
+        if id is expressions.MISSING or id is None or id == "":
+            raise Invalid(f"The document has no id: `{path}` is missing or empty.")
+        return str(id)
+
+    def _is_erased(self, work: Work, header: Reading) -> bool:
+        return work.record(header.flow.entity, header.key or "").merged.erased
+
+    def _read_buyers(self, work: Work, arrival: Arrival, is_new: bool) -> list[Reading]:
+        readings = []
+        for mapper, customers in self._buyers:
+            try:
+                for data in filter(mapper.matches, mapper.elements(arrival.event.data).found):
+                    values = mapper.read(data)
+                    if values is not None and (met := customers.meet_buyer(work, arrival, data, is_new=is_new)):
+                        readings.append(_reading(met, mapper.flow, mapper.key(data) or "", values))
+            except Invalid as error:
+                raise _Refused(mapper.flow, error) from None
+        return readings
+
+    def _changes(
+        self, document: Document, arrival: Arrival, flow: Flow, records: _Records, version: Any
+    ) -> list[Reading]:
+        """The records that differ from the last state, and the deletions of those that it has lost."""
+        listed, origin = document.lists.get(flow.entity) or Listed(), arrival.origin
+        if not (records.values or records.is_complete):
+            return []
+        is_repair = origin.baseline or origin.attempts
+        digests = {key: digest_of(values) for key, values in records.values.items()}
+        readings = [
+            _reading(arrival, flow, key, values)
+            for key, values in records.values.items()
+            if is_repair or digests[key] != listed.digests.get(key)
+        ]
+        if records.is_complete:
+            readings += [_reading(arrival, flow, key, None) for key in listed.digests if key not in digests]
+        # An erasure needs the keys of all records that may still exist.
+        kept = {} if records.is_complete and flow.deletes else dict.fromkeys(listed.digests, "")
+        document.lists[flow.entity] = Listed(version, kept | digests)
+        return readings
+
+
+def _records(mapper: ElementMapper, data: dict[str, Any]) -> _Records:
+    """Raises _Refused."""
+    flow, records = mapper.flow, {}
+    try:
+        elements, is_complete = mapper.elements(data)
+        for element in filter(mapper.matches, elements):
+            if (values := mapper.read(element)) is None:
+                continue
+            if (key := mapper.key(element)) is None:
+                raise Invalid(f"An element of `{flow.each}` has no key: `{flow.key}` is missing or empty.")
+            if key in records:
+                raise Invalid(f"Two elements of `{flow.each}` have the key {key!r}. Give the flow a unique `key`.")
+            records[key] = values
+    except Invalid as error:
+        raise _Refused(flow, error) from None
+    return _Records(records, is_complete)
+
+
+def _reading(arrival: Arrival, flow: Flow, key: str, values: dict[str, Any] | None) -> Reading:
+    """Of one element, or without values, of its deletion."""
+    event = dataclasses.replace(arrival.event, deleted=values is None, aliases=(), previous=None, shares_key=False)
+    return Reading(replace(arrival, event=event), flow, key, values)

@@ -1,0 +1,61 @@
+"""Reads a shipment's lines in the shape of `Write.data`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from crdtsync.hub import state
+from crdtsync.hub.config import shops
+from crdtsync.hub.mapping.shop_ids import shop_id
+from crdtsync.hub.pages import Invalid, chunks
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.lines import LineIndex
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.spec import Flow
+
+
+class Lines:
+    def __init__(self, pipeline: Pipeline, flow: Flow) -> None:
+        config = pipeline.config
+        self._store, self._flow, self._index = pipeline.state, flow, LineIndex(config, flow)
+        self._prefix, self._fields = state.merged_prefix(flow.lines), pipeline.mergers[flow.lines].fields
+        ordered = config.entities[flow.lines].foreign_keys.get("line_id", "")
+        self._is_local = bool(shops.numbering_flows(config, flow.system, ordered))
+
+    def index_existing(self) -> Iterator[None]:
+        """For the lines from before the flow.  Yields between batches."""
+        bucket = self._store.bucket
+        for items in chunks(bucket.items(self._prefix)):
+            with bucket.batch():
+                for item in items:
+                    key = item.key.removeprefix(self._prefix)
+                    if (shipment := self._index.shipment_of(key, read_published(item.value).values)) is not None:
+                        self._store.rows.put(self._index.row(shipment, key), True)
+            yield
+
+    def records(self, shipment: str) -> dict[str, Published]:
+        """By key, all that have ever been its lines."""
+        keys = self._index.keys(self._store, shipment)
+        return dict(zip(keys, map(read_published, self._store.rows.packed(self._prefix, keys)), strict=True))
+
+    def shaped(self, shipment: str, records: dict[str, Published]) -> list[dict[str, Any]]:
+        """Without those that the shop's order never had, such as a gift that the ERP added.  Raises Invalid."""
+        rows = [
+            self._index.fields(key, self._fields.unseal(record.values))
+            for key, record in records.items()
+            if record.exists and self._index.shipment_of(key, record.values) == shipment
+        ]
+        if not rows:
+            raise Invalid(
+                f"The shipment has no {self._flow.lines}. It is sent once it has. If an application commits them "
+                "one by one, give the flow a `where` that holds a shipment back until it is complete."
+            )
+        return [line for row in rows if (line := self._line(row)) is not None]
+
+    def _line(self, row: dict[str, Any]) -> dict[str, Any] | None:
+        if row.get("line_id") is None:
+            return {"sku": row.get("sku"), "quantity": row.get("quantity")}
+        id = shop_id(self._flow.system, row["line_id"]) if self._is_local else str(row["line_id"])
+        return None if id is None else {"line_id": id, "quantity": row.get("quantity")}

@@ -1,0 +1,147 @@
+"""Plans a flow's actions.  The *cause* of one is the edit that has created its record, or has made it match `where`.
+
+| a record                                               | is                                            |
+|--------------------------------------------------------|-----------------------------------------------|
+| whose cause is from before the flow began              | never sent, whatever happens to it later      |
+| whose cause is an edit in a shop                       | not sent, since it has happened there already |
+| whose cause is an undo, or a later backfill or repair  | a dead letter, which a replay sends           |
+| that was sent as it is                                 | not sent again, even on request               |
+| that is deleted, or stops matching                     | left as it is in the shop                     |
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Sequence
+
+from crdtsync.hub import expressions, state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.config.shops import is_shop
+from crdtsync.hub.connector import Write
+from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER
+from crdtsync.hub.merge.policies import RESOLUTION
+from crdtsync.hub.outbound.actions.lines import Lines
+from crdtsync.hub.outbound.items import item_for
+from crdtsync.hub.outbound.one_way import IN_DOUBT, OneWay, RowSource
+from crdtsync.hub.pages import Invalid, Item, Plan, chunks
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.records.work import Work
+
+log = logging.getLogger("crdtsync.hub")
+
+OLD = "old"  # in place of the digest of what was sent
+REPLAY = "If the shop should get it, send it with `crdtsync hub dlq replay`. Otherwise drop this letter."
+
+
+class Unfinished(Exception):
+    """A record has changed in a transaction of which the hub has read only a part."""
+
+
+class ActionPlanner(OneWay):
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        super().__init__(pipeline, route)
+        flow = route.flow
+        self._remembers, self._unnoted = True, None
+        self.lines = Lines(pipeline, flow) if flow.lines else None
+        self._shops = {name for name in pipeline.config.systems if is_shop(pipeline.config, name)}
+        # The fields that `where` reads.  None: it may read any.
+        is_function = expressions.FUNCTION.fullmatch(flow.where)
+        self._conditions = None if is_function else expressions.roots(flow.where) if flow.where else set()
+
+    def _cause(self, record: Merged) -> Winner:
+        names = record.winners if self._conditions is None else [*self._conditions, EXISTS]
+        winners = [record.winners[name] for name in names if name in record.winners]
+        return max(winners, key=lambda winner: winner.time, default=Winner("", NEVER))
+
+    def _matches(self, record: Merged) -> bool:
+        """Raises Invalid and ValueError."""
+        if not record.exists or record.withdrawn:
+            return False
+        return not self._flow.where or self._mapper.matches(self._mapper.fields.unseal(record.values))
+
+    def set_old_aside(self, began: float) -> Iterator[None]:
+        """Call it once the sources are backfilled.  Yields between batches."""
+        store, prefix, count = self._pipeline.state, state.merged_prefix(self._flow.entity), 0
+        for items in chunks(store.bucket.items(prefix)):
+            records = {item.key.removeprefix(prefix): read_merged(item.value) for item in items}
+            old = [key for key, record in records.items() if self._is_old(key, record, began)]
+            with store.bucket.batch():
+                for key in old:
+                    self._rows.put(self._sent_key(key), OLD)
+            count += len(old)
+            yield
+        if count:
+            log.info("%s leaves out the records from before its first start (records: %d)", self._flow.name, count)
+
+    def _is_old(self, key: str, record: Merged, began: float) -> bool:
+        if self._cause(record).time >= began or self._rows.get(self._sent_key(key)) is not None:
+            return False
+        try:
+            return self._matches(record)
+        except (Invalid, ValueError):
+            return True
+
+    def plan(
+        self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None, read: RowSource | None = None
+    ) -> Plan:
+        """`force` is a person's request.  Raises Unfinished."""
+        pipeline, flow, work = self._pipeline, self._flow, Work(self._pipeline.state)
+        with pipeline.lock:
+            rows = self._rows.packed(state.merged_prefix(flow.entity), keys)
+            records = dict(zip(keys, map(read_merged, rows), strict=True))
+            lines = {key: self.lines.records(key) for key in keys} if self.lines else {}
+            spans = pipeline.boundaries.open_spans(filter(None, (flow.entity, flow.lines)))
+        versions = [record.version for record in records.values()]
+        versions += [line.version for some in lines.values() for line in some.values()]
+        if spans and max(versions, default=0) / 1e6 >= min(spans.values()) - 0.001:  # versions are whole milliseconds
+            raise Unfinished
+        for key, record in records.items():
+            if record.moved is not None and (sent := work.get(self._sent_key(key))) is not None:
+                # The shop knows an action by its record's key, and would take one under the new key for another.
+                work.late |= {self._sent_key(key): None, self._sent_key(record.moved.key): sent and OLD}
+        items = []
+        for key, record in records.items():
+            try:
+                item = self._action(work, key, record, force)
+                if item is not None and self.lines is not None and not item.error:
+                    item.write.data["lines"] = self.lines.shaped(key, lines[key])
+            except (Invalid, ValueError) as error:
+                write = Write(key, {}, {}, {}, correlation=record.correlation)
+                item = Item(write, self._mapper.select(record.values), error=str(error))
+            if item is not None and self._is_news(work, item):
+                items.append(item)
+            elif self.failures.any:
+                self.failures.remove(work, key)
+        if work.late and not flow.dry_run:
+            pipeline.committer.commit(work)
+        return Plan(items)
+
+    def _action(self, work: Work, key: str, record: Merged, force: bool) -> Item | None:
+        """Raises Invalid and ValueError."""
+        sent, cause = work.get(self._sent_key(key)), self._cause(record)
+        if cause.system in self._shops:
+            if sent is not None and record.exists and not self._matches(record):
+                work.late[self._sent_key(key)] = None  # the shop has opened the order again
+            return None
+        if sent == OLD or not self._matches(record):
+            return None
+        values = self._mapper.select(record.values)
+        item = item_for(self._mapper, key, record, values, values)
+        if item is None or force:
+            return item
+        if cause.time <= INITIAL and sent is None:
+            raise Invalid(f"A backfill or a verification has found this record, so it may be old. {REPLAY}")
+        if cause.system == RESOLUTION and sent in (None, IN_DOUBT):
+            raise Invalid(f"This comes from an undo or a resolved conflict, and cannot be taken back. {REPLAY}")
+        return item
+
+    def _is_news(self, work: Work, item: Item) -> bool:
+        """Also gives the item its digest and its id."""
+        write = item.write
+        if item.error:
+            return True
+        item.digest = state.digest(sorted(write.data.items()))
+        write.id = f"{self._id}-{state.short_digest(write.key)}-{item.digest[:16]}"
+        return write.data.get("lines") != [] and item.digest != work.get(self._sent_key(write.key))

@@ -1,0 +1,59 @@
+"""When each flow of actions began.  What its sources had by then is never sent."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+
+from msgspec import Struct
+
+from crdtsync.hub import state
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.config.shops import is_action, sources_of
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.state import State
+
+
+class Start(Struct, array_like=True):
+    time: int  # in whole seconds, as some databases date their changes
+    dry_run: bool
+    prepared: str = ""  # the fingerprint with which the flow has set its old records aside
+
+
+def note_starts(config: HubConfig, store: State) -> None:
+    """Call it before any system is read.  A flow starts again after its removal, and when it ends a dry run."""
+    flows = {flow.name: flow for flow in config.flows if is_action(config, flow)}
+    stored = {name: Start(*row) for name, row in store.rows.items(state.ACTIONS)}
+    store.rows.delete_all([state.ACTIONS + name for name in stored if name not in flows])
+    for name, flow in flows.items():
+        if name not in stored or stored[name].dry_run != flow.dry_run:
+            store.rows.put(state.ACTIONS + name, Start(int(time.time()), flow.dry_run))
+
+
+def start_of(store: State, flow: Flow) -> Start:
+    row = store.rows.get(state.ACTIONS + flow.name)
+    return Start(int(time.time()), flow.dry_run) if row is None else Start(*row)
+
+
+def scanned_sources(pipeline: Pipeline, flow: Flow) -> list[Route]:
+    """The flows whose backfills find the old records of a flow of actions."""
+    found = []
+    for source in sources_of(pipeline.config, flow):
+        with closing(new_connector(pipeline.config, source.system)) as connector:
+            if source.backfill and connector.can("scan"):
+                found.append(pipeline.routes[source.name])
+    return found
+
+
+def sources_about(pipeline: Pipeline, flow: Flow) -> list[Route]:
+    """The `scanned_sources` in a flow's own system, of the actions that refer to its records."""
+    config = pipeline.config
+    actions = [each for each in config.flows if is_action(config, each) and flow.entity in each.foreign_keys.values()]
+    sources = (source for action in actions for source in scanned_sources(pipeline, action))
+    return [source for source in sources if source.flow.system == flow.system]
+
+
+def is_backfilled(store: State, source: Route) -> bool:
+    return bool(store.rows.get(state.BACKFILLS + source.flow.name, {}).get("complete") == source.fingerprint)
