@@ -42,6 +42,7 @@ from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.merger import Merger
+from crdtsync.hub.merge.shipment_lines import ShipmentLines
 from crdtsync.hub.pages import Item
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.records.record import Record
@@ -101,6 +102,7 @@ class Pipeline:
         self.conflicts = Conflicts(self.state, self.stats)
         self.links = {entity: self._links_of(entity) for entity in config.entities}
         self.mergers = {entity: self._merger_of(entity) for entity in config.entities}
+        self._shipment_lines = ShipmentLines(config)
         self.lock = FairLock()
         self.in_flight: dict[str, list[Item]] = {}  # by link prefix, the two-way writes that await their results
         self.unanswered_at: dict[str, float] = {}  # by link prefix, when two-way writes last failed to get a result
@@ -156,6 +158,8 @@ class Pipeline:
 
     def _fits_settled_form(self, entity: str, links: dict[str, LinkInfo]) -> bool:
         """Whether all its systems have exact logs, and each of its values is that of one edit."""
+        if entity in self._shipment_lines.entities:  # the compiled routines would not index them
+            return False
         if any(route.rules.history for route in self.routes.values() if route.link_prefix in links):
             return False
         return all(
@@ -193,6 +197,7 @@ class Pipeline:
             for record in list(records.expanded.values()):
                 if record.to_merge:
                     self._merge(work, record)
+        self._shipment_lines.note(work)
         self.committer.commit(work, owns_records=self.merging or self.standing.alone)
         for prefix, old_key, new_key in work.moved_links:
             for item in self.in_flight.get(prefix, ()):

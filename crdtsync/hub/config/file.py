@@ -18,7 +18,9 @@ import msgspec
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.choices import choices_at
+from crdtsync.hub.config.documents import settle_element_flows
 from crdtsync.hub.config.flow_groups import expand_flows
+from crdtsync.hub.config.shops import with_defaults
 from crdtsync.hub.config.toml_lines import key_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
@@ -96,6 +98,7 @@ class _Reader:
             raise self.fail(("flows",), "Write each flow under its own [[flows]], with double brackets.")
         config.flows = [self.flow(index, table) for index, table in enumerate(expand_flows(config, flows))]
         _name_flows(config.flows)
+        settle_element_flows(config)
 
     def expand(self, value: Any, keys: Keys) -> Any:
         """Replace `${NAME}` and `${NAME:-default}`, and note the secrets.  `$${NAME}` stays as `${NAME}`."""
@@ -189,6 +192,7 @@ class _Reader:
         if isinstance(table.get("movements"), str):
             table["movements"] = {"field": table["movements"]}
         connector = self.connectors[table["system"]]
+        table = with_defaults(table, self.config.systems[table["system"]].type, self.config.entities[table["entity"]])
         defaults = connector.defaults(table)
         if isinstance(table.get("movements"), dict):
             table["movements"] = _movements(table, defaults)

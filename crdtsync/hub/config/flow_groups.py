@@ -47,11 +47,12 @@ def _named_entities(table: dict[str, Any]) -> list[Any]:
 
 
 def _with_defaults(config: HubConfig, table: Any, index: int) -> Any:
+    """They describe the entity's own table, and so not a list in another record's documents."""
     name = table.get("entity") if isinstance(table, dict) else None
     if not isinstance(name, str) or name not in config.entities:
         return table
     for key in ENTITY_DEFAULTS:
-        if key not in table and (value := getattr(config.entities[name], key)):
+        if key not in table and not table.get("each") and (value := getattr(config.entities[name], key)):
             table[key] = value
             if line := config.lines.get(("entities", name, key)):
                 config.lines["flows", index, key] = line

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import msgspec
 
 from crdtsync.hub import state
+from crdtsync.hub.config.mappers import further_shape, keeps_keys, mapper_for
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_DELETES, Rules
 from crdtsync.hub.mapping.fields import Fields
@@ -45,17 +46,17 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         writer = writers[0] if two_way else flow
         routes[flow.name] = Route(
             flow=flow,
-            mapper=Mapper(flow, fields[flow.entity]),
+            mapper=mapper_for(config, flow, fields, store),
             rules=Rules(_policies(config, reader), history),
             link_prefix=state.link_prefix(flow.entity, link_name(reader)),
             two_way=two_way,
             fingerprint=_fingerprint(config, flow, two_way),
-            reading=Mapper(reader, fields[flow.entity]),
+            reading=mapper_for(config, reader, fields, store),
             exact=connector.marks_own_writes and not history,
             places=state.digest(flow.entity, link_name(reader) if reader.inbound else [flow.name])[:12],
             moves_rows=writer.outbound
             and writer.deliver == "state"
-            and not (writer.dry_run or reader.dry_run)
+            and not (writer.dry_run or reader.dry_run or keeps_keys(config, writer))
             and connector.renames_in_place(writer),
         )
     return routes
@@ -90,7 +91,7 @@ def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
         flow.transform_out,
         flow.read_only,
     ]
-    shape += [flow.write_only, flow.creates]
+    shape += [flow.write_only, flow.creates, *further_shape(config, flow)]
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
     fields = ["*"] if flow.all_columns else fields
     options = msgspec.to_builtins(flow.options, enc_hook=str)

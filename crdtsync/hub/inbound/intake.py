@@ -14,6 +14,7 @@ from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
 from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
+from crdtsync.hub.inbound.documents import DOCUMENTS_AT_ONCE, Documents
 from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.gaps import Gaps
 from crdtsync.hub.inbound.quarantine import EXTREME, Quarantine
@@ -43,9 +44,13 @@ class Intake:
         self.gaps = Gaps(pipeline, self.routes, verified)
         self.filling: set[str] = set()  # see `Origin.filling`
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
-        self._mappings = [FlowMapping(route.mapper) for route in self.routes]
         all_routes = list(pipeline.routes.values())
         self._readers = {route.flow.name: reader_for(pipeline.config, route, all_routes) for route in self.routes}
+        self._documents = Documents(pipeline.config, self.routes, self._readers)
+        self._mappings = [
+            FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._documents.flows
+        ]
+        self._page_size = DOCUMENTS_AT_ONCE if self._documents.flows else EVENTS_AT_ONCE
         self._quarantine = Quarantine(pipeline, system)
         self._reporter = Reporter(pipeline, system)
         is_plain = self._reporter.logs_plainly and pipeline.spans is None
@@ -57,9 +62,9 @@ class Intake:
             self._quarantine.check_room()
             if not origin.baseline:
                 events = self.gaps.screen(events)
-        for start in range(0, max(len(events), 1), EVENTS_AT_ONCE):
-            page = events[start : start + EVENTS_AT_ONCE]
-            last_rows = rows if start + EVENTS_AT_ONCE >= len(events) else None
+        for start in range(0, max(len(events), 1), self._page_size):
+            page = events[start : start + self._page_size]
+            last_rows = rows if start + self._page_size >= len(events) else None
             try:
                 self._apply_page(page, origin, last_rows)
             except (*REFUSED, *EXTREME):
@@ -79,7 +84,7 @@ class Intake:
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.events)
                 traced = self._start_spans(spans, origin, arrivals)
                 readings = map_page(arrivals, mappings)
-                findings = find_edits(readings, self._readers, work)
+                findings = self._documents.add_findings(work, arrivals, find_edits(readings, self._readers, work))
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
                 has_rereads = any(key.startswith(REREADS) for key in work.late)
