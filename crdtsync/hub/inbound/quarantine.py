@@ -20,10 +20,15 @@ WARNINGS_PER_MINUTE = 20
 EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
 
 
+def letter_prefix(system: str) -> str:
+    """The start of the ids of a system's quarantined events."""
+    return "e" + state.digest(system)[:4]
+
+
 class Quarantine:
     def __init__(self, pipeline: Pipeline, system: str) -> None:
         self._pipeline, self._system, self._cipher = pipeline, system, pipeline.cipher_for(system)
-        self._id = "e" + state.digest(system)[:4]  # the start of this system's ids
+        self._id = letter_prefix(system)
         self._most = pipeline.config.hub.quarantine_max
         self._count = self._most  # an upper bound, which `check_room` corrects
         self._minute = self._warnings = 0
