@@ -214,7 +214,7 @@ class StandIn:
         self.webhooks = WebhookSender()
         self.down = False  # while true, the API answers 503
         self.writes = 0  # through the API
-        self._answers_to_lose = 0
+        self._unanswered_writes = 0
         self._server = _Server(port, self._respond)
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.02,), name="stand-in", daemon=True)
         self.url = f"http://127.0.0.1:{self._server.server_port}"
@@ -252,7 +252,7 @@ class StandIn:
     def lose_answers(self, count: int) -> None:
         """Apply the next `count` requests that write, and answer each with 503."""
         with self.lock:
-            self._answers_to_lose = count
+            self._unanswered_writes = count
 
     def handle(self, request: Request) -> Response:
         """Answer a request to the API.  It runs with `lock` held."""
@@ -265,8 +265,8 @@ class StandIn:
         with self.lock:
             writes = self.writes
             response = self.handle(request)
-            if self._answers_to_lose and self.writes > writes:
-                self._answers_to_lose -= 1
+            if self._unanswered_writes and self.writes > writes:
+                self._unanswered_writes -= 1
                 return unavailable
             if not isinstance(response.body, bytes):
                 response.body = json.dumps(response.body).encode()
