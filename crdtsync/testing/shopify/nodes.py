@@ -63,7 +63,7 @@ def product_node(product: Product) -> Node:
     }
 
 
-def variant_node(variant: Variant) -> Node:
+def item_node(variant: Variant) -> Node:
     def level(_: Any, locationId: str) -> Node | None:
         location = number(locationId)
         if location not in variant.levels:
@@ -76,7 +76,11 @@ def variant_node(variant: Variant) -> Node:
 
         return {"updatedAt": utc_time(variant.level_updated), "quantities": quantities}
 
-    item = {"id": gid("InventoryItem", variant.item_id), "tracked": bool(variant.levels), "inventoryLevel": level}
+    id = gid("InventoryItem", variant.item_id)
+    return {"__typename": "InventoryItem", "id": id, "tracked": bool(variant.levels), "inventoryLevel": level}
+
+
+def variant_node(variant: Variant) -> Node:
     return {
         "__typename": "ProductVariant",
         "id": gid("ProductVariant", variant.id),
@@ -87,7 +91,7 @@ def variant_node(variant: Variant) -> Node:
         "barcode": variant.barcode,
         "updatedAt": utc_time(variant.updated),
         "inventoryQuantity": sum(variant.levels.values()),
-        "inventoryItem": item,
+        "inventoryItem": item_node(variant),
         "product": lambda _: product_node(variant.product),
         "metafield": _metafield_of(variant.metafields),
     }

@@ -24,6 +24,7 @@ class Queries:
         self.kinds: dict[str, tuple[Any, Callable[[Any], Node]]] = {
             "Product": (shop.products, product_node),
             "ProductVariant": (shop.variants, variant_node),
+            "InventoryItem": (shop.items, views.item_node),
             "Order": (shop.orders, views.order_node),
             "FulfillmentOrder": (shop.fulfillment_orders, views.fulfillment_order_node),
             "Fulfillment": (shop.fulfillments, views.fulfillment_node),

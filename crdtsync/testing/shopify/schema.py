@@ -87,7 +87,7 @@ type ProductVariant implements Node {
   inventoryQuantity: Int, inventoryItem: InventoryItem!, product: Product!
   metafield(namespace: String, key: String!): Metafield
 }
-type InventoryItem { id: ID!, tracked: Boolean!, inventoryLevel(locationId: ID!): InventoryLevel }
+type InventoryItem implements Node { id: ID!, tracked: Boolean!, inventoryLevel(locationId: ID!): InventoryLevel }
 type InventoryLevel { updatedAt: DateTime!, quantities(names: [String!]!): [InventoryQuantity!]! }
 type InventoryQuantity { name: String!, quantity: Int! }
 type Location { id: ID!, name: String! }

@@ -62,7 +62,6 @@ class ShopifyStandIn(StandIn):
         self.tokens: dict[str, float] = {}  # those granted for client credentials, and when they expire
         self._shop = Shop(self._notify)
         self._desk = OrderDesk(self._shop)
-        self._answers_to_lose = 0
         self.api = Api(self._desk, self.url, real, rate, self._subscriptions)
 
     @property
@@ -90,11 +89,6 @@ class ShopifyStandIn(StandIn):
     def money_moved(self) -> int:
         """The number of refunds and voided payments that calls of the API have caused."""
         return self._desk.money_moved
-
-    def lose_answers(self, count: int) -> None:
-        """Apply the next `count` requests with mutations, but answer them with 503."""
-        with self.lock:
-            self._answers_to_lose = count
 
     def add_location(self, name: str, levels: Mapping[str, int]) -> int:
         """Add a location that stocks these SKUs, and return its id."""
@@ -327,9 +321,6 @@ class ShopifyStandIn(StandIn):
             return Response(400, {"errors": "Bad Request"})
         answer, mutations = self.api.execute(query, variables)
         self.writes += mutations
-        if mutations and self._answers_to_lose:
-            self._answers_to_lose -= 1
-            return Response(503, b"Service Unavailable", {"Content-Type": "text/plain"})
         return Response(200, answer, {"X-Shopify-API-Version": VERSION})
 
     def _subscriptions(self) -> list[dict[str, Any]]:

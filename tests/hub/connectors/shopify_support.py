@@ -12,6 +12,8 @@ from crdtsync.hub import config
 from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Request, Write
 from crdtsync.testing.shopify import ShopifyStandIn
+from tests.hub.contract import SECONDS
+from tests.system.integration.waiting import until
 
 SCHEMA = "shopify/admin_schema_2026-10.json.gz"
 PRODUCTS = 'entity = "product"\ndirection = "both"'
@@ -27,6 +29,16 @@ stock = { merge = "ledger", min = 0 }
 [entities.order]
 [entities.customer]
 """
+ERP = """
+[systems.erp]
+type = "tests.hub.fakes:Log"
+[[flows]]
+system = "erp"
+entity = "product"
+direction = "both"
+resource = "products"
+"""
+QUICK = '\nbackoff = "20ms"\nbackoff_max = "100ms"\nbreaker_pause = "100ms"'
 
 
 def stand_in(**options):
@@ -123,3 +135,19 @@ def interfere(monkeypatch, shop, word, action, *, after=False):
         return answer
 
     monkeypatch.setattr(shop.api, "execute", wrapper)
+
+
+def attach(shop, running):
+    shop.webhook_url = f"http://{running.address}/hooks/shopify"
+    until(lambda: running.pipeline.state.rows.get("~hub/positions/shopify/poll") is not None, SECONDS)
+    return running
+
+
+def agree(shop, erp, field, expected):
+    def found():
+        return {sku: (shop.products()[sku][field], erp.get(sku, field, "products")) for sku in expected}
+
+    try:
+        until(lambda: found() == {sku: (value, value) for sku, value in expected.items()}, SECONDS)
+    except AssertionError:
+        pytest.fail(f"{field} in the shop and the ERP is {found()}, not {expected}")

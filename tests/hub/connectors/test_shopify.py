@@ -11,6 +11,7 @@ from crdtsync.hub import config
 from crdtsync.hub.config import checks as config_checks
 from crdtsync.hub.connector import Request, Unavailable, Write
 from crdtsync.hub.connectors.shopify import bulk, mutations, queries, reader
+from crdtsync.testing.webhooks import Response
 from tests.hub.connectors import shopify_support
 from tests.hub.connectors.shopify_support import (
     CUSTOMERS,
@@ -410,6 +411,19 @@ def test_tokens_are_renewed(shop, connect):
     assert connector.receive(signed("products/delete", {"id": 1})).status == 200
     with pytest.raises(Unavailable, match="Check `client_id`"):
         connect(**credentials | {"client_secret": "wrong"}).check()
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        {"error": "shop_not_permitted", "error_description": "Client credentials cannot be performed on this shop."},
+        b"<html><head><title>400 - Oauth error shop_not_permitted</title></head></html>",
+    ],
+)
+def test_a_refused_token_has_shopifys_reason(shop, connect, monkeypatch, body):
+    monkeypatch.setattr(shop, "_grant", lambda form: Response(400, body))
+    with pytest.raises(Unavailable, match=r"shop_not_permitted.*own organisation"):
+        connect(access_token=None, client_id=shop.client_id, client_secret=shop.client_secret).check()
 
 
 def test_check(shop, connect):

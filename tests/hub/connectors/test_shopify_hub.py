@@ -9,34 +9,28 @@ import pytest
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.webhooks import post
 from tests.hub.connectors import shopify_support
-from tests.hub.connectors.shopify_support import CUSTOMERS, MOVEMENTS, ORDERS, PRODUCTS, captured, hub_file
+from tests.hub.connectors.shopify_support import (
+    CUSTOMERS,
+    ERP,
+    MOVEMENTS,
+    ORDERS,
+    PRODUCTS,
+    QUICK,
+    agree,
+    attach,
+    captured,
+    hub_file,
+)
 from tests.hub.contract import SECONDS, down
 from tests.system.integration.waiting import until
 
 shop = shopify_support.shop
-
-ERP = """
-[systems.erp]
-type = "tests.hub.fakes:Log"
-[[flows]]
-system = "erp"
-entity = "product"
-direction = "both"
-resource = "products"
-"""
-QUICK = '\nbackoff = "20ms"\nbackoff_max = "100ms"\nbreaker_pause = "100ms"'
 
 
 def item_flow(settings, direction):
     keys = "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
     flow = f'system = "shopify"\nentity = "item"\ndirection = "{direction}"'
     return f'[systems.shopify]\n{keys}[[flows]]\n{flow}\nmap = {{ title = "title", quantity = "stock" }}\n'
-
-
-def attach(shop, running):
-    shop.webhook_url = f"http://{running.address}/hooks/shopify"
-    until(lambda: running.pipeline.state.rows.get("~hub/positions/shopify/poll") is not None, SECONDS)
-    return running
 
 
 class Items:
@@ -96,16 +90,6 @@ def start(hub, systems, shop):
         return running
 
     return start
-
-
-def agree(shop, erp, field, expected):
-    def found():
-        return {sku: (shop.products()[sku][field], erp.get(sku, field, "products")) for sku in expected}
-
-    try:
-        until(lambda: found() == {sku: (value, value) for sku, value in expected.items()}, SECONDS)
-    except AssertionError:
-        pytest.fail(f"{field} in the shop and the ERP is {found()}, not {expected}")
 
 
 @pytest.mark.parametrize("location", ["1001", None])

@@ -13,6 +13,7 @@ from typing import Any
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings
 from crdtsync.hub.connectors.shopify.api import Api
+from crdtsync.hub.connectors.shopify.completion import completed
 from crdtsync.hub.connectors.shopify.customers import CustomerWriter
 from crdtsync.hub.connectors.shopify.orders.cancellations import write_cancellations
 from crdtsync.hub.connectors.shopify.orders.notes import write_notes
@@ -29,7 +30,7 @@ from crdtsync.hub.spec import Flow, System
 # What `poll` follows for each resource.  Customers cannot be searched by the time of day.
 FEEDS = {"orders": ["orders"], "products": ["PRODUCT", "PRODUCT_VARIANT", "products"], "customers": []}
 MOVEMENTS = {"document": "id", "lines": "lines[?sku]", "id": "id", "amount": "units", "sign": -1, "at": "sold_at"}
-ROUTING_NOTE = "routing"
+MOVEMENTS |= {"record": "variants", "returns": "returns", "location": "location"}
 LAST_IN_SECOND = 0.99999
 BULK_FROM = 10_000  # variants
 
@@ -44,7 +45,7 @@ class Shopify(Connector):
         self.usage = Usage(flows)
         self.api = Api(self.settings, folder)
         self.reader = Reader(self.api, self.usage)
-        self.webhooks = Webhooks(self.settings, self.usage, self._may_need_routing)
+        self.webhooks = Webhooks(self.settings, self.usage)
         self.products = ProductWriter(self.reader)
         self.needs_sku = any(flow.resource == "products" and "sku" in flow.key_paths for flow in flows)
         self.written = {flow.resource for flow in flows if flow.outbound}
@@ -78,6 +79,12 @@ class Shopify(Connector):
         receipt.events = self._adapted(receipt.events)
         return receipt
 
+    def complete_webhooks(self, events: list[Event]) -> list[Event]:
+        return self._adapted(completed(self.reader, events))
+
+    def lag(self) -> float:
+        return float(self.settings.overlap)
+
     def poll(self, position: Any) -> Iterator[Page]:
         """A position maps each feed to a time.  A new feed starts now, even if the shop is down, so it has no gap."""
         feeds = [feed for resource in FEEDS if resource in self.usage.inbound for feed in FEEDS[resource]]
@@ -90,7 +97,6 @@ class Shopify(Connector):
             for events, reached in self.reader.changes(feed, position[feed]):
                 position = {**position, feed: reached}
                 yield Page(self._adapted(events), position)
-            self._note_routing()
 
     def lists_records(self, flow: Flow) -> bool:
         """Most apps see only 60 days of orders.  A shop has customers of its own, which are no drift."""
@@ -113,7 +119,6 @@ class Shopify(Connector):
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
         events = self.reader.fetch(flow.resource, refs)
-        self._note_routing()
         # An order that was deleted, or is too old for the app to see, has not been restocked.
         return self._adapted([event for event in events if not (event.deleted and flow.movements)])
 
@@ -135,16 +140,6 @@ class Shopify(Connector):
 
     def close(self) -> None:
         self.api.http.close()
-
-    def _note_routing(self) -> None:
-        """For the instance that receives webhooks, which cannot ask the shop."""
-        if self.reader.orders.may_need_routing:
-            routing = self.reader.orders.queries.shape.routing
-            if self.stored_notes.get(ROUTING_NOTE) != routing:
-                self.stored_notes.put(ROUTING_NOTE, routing)
-
-    def _may_need_routing(self) -> bool:
-        return self.reader.orders.may_need_routing and self.stored_notes.get(ROUTING_NOTE) is not False
 
     def _adapted(self, events: list[Event]) -> list[Event]:
         kept = []

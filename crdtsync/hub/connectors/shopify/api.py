@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from email.utils import parsedate_to_datetime
@@ -33,6 +34,11 @@ ADVICE = {
     403: "Check the app's access scopes.",
     404: "Check `shop` or `url`.",
     423: "The shop is locked. Contact Shopify.",
+}
+TOKEN_ADVICE = {
+    "shop_not_permitted": "`client_id` works only for an app of the shop's own organisation. Have the merchant create "
+    "the app in their Dev Dashboard, or install yours with OAuth and set its offline token as `access_token`.",
+    "app_not_installed": "Install the app in the shop.",
 }
 
 
@@ -155,11 +161,20 @@ class Api:
         headers = {"Content-Type": "application/x-www-form-urlencoded", "Accept": "application/json"}
         response = self.http.request("POST", url, headers=headers, body=body)
         advice = "Check `client_id` and `client_secret`, and that the app is installed in the shop."
-        granted = self._decode(response, url, advice if response.status < 429 else "")
+        granted = self._decode(response, url, self._refusal(response, advice) if 400 <= response.status < 429 else "")
         if not isinstance(granted.get("access_token"), str):
             raise Unavailable(f"{without_secrets(url)} granted no access token. {advice}")
         self.token = granted["access_token"]
         self.token_expires = time.time() + granted.get("expires_in", 86_400) - RENEW_EARLY
+
+    def _refusal(self, response: Response, advice: str) -> str:
+        """Shopify's reason for granting no token, which comes as JSON or in a page of HTML, and what to do."""
+        body = response.body[:100_000].decode(errors="replace").replace(self.settings.client_secret, "***")
+        found = re.search(r'"error"\s*:\s*"(\w{1,60})"|Oauth error (\w{1,60})', body)
+        code = (found[1] or found[2]) if found else ""
+        described = re.search(r'"error_description"\s*:\s*"([^"\\\n]{1,300})', body)
+        reason = ": ".join(filter(None, [code, described and described[1].rstrip(".")]))
+        return (f"It says {reason}. " if reason else "") + TOKEN_ADVICE.get(code, advice)
 
     def _decode(self, response: Response, url: str, advice: str) -> Node:
         if response.status != 200:

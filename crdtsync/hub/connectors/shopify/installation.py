@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from itertools import chain
 
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.shopify import queries
 from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.hub.connectors.shopify.records import number
@@ -15,7 +16,7 @@ ROUTING_SCOPES = ("read_merchant_managed_fulfillment_orders", "read_third_party_
 
 
 class Installation:
-    """Reads them on first use, and again when they are a minute old."""
+    """Reads them on first use, and again when they are a minute old.  While the shop is down, the last ones stand."""
 
     def __init__(self, api: Api) -> None:
         self._api, self._expires = api, 0.0
@@ -41,9 +42,16 @@ class Installation:
     def _refresh(self) -> None:
         if time.monotonic() < self._expires:
             return
+        try:
+            self._read()
+        except Unavailable:
+            if not self._expires:
+                raise
+        self._expires = time.monotonic() + FRESH_SECONDS
+
+    def _read(self) -> None:
         granted = {each["handle"] for each in self._api.query(queries.SCOPES)["currentAppInstallation"]["accessScopes"]}
         self._scopes = granted | {scope.replace("write_", "read_") for scope in granted}
         visible = not self._scopes.isdisjoint(("read_locations", "read_inventory"))
         nodes = chain(*self._api.pages(queries.LOCATIONS, "locations")) if visible else ()
         self._locations = {number(node["id"]): node["name"] for node in nodes}
-        self._expires = time.monotonic() + FRESH_SECONDS

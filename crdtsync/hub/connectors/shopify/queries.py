@@ -37,7 +37,8 @@ class VariantQueries:
         levels = " ".join(  # with inline ids, because a bulk query has no variables
             f'at{id}: inventoryLevel(locationId: "{gid("Location", id)}") {{ {level} }}' for id in shape.locations
         )
-        stock = f"{'' if shape.location else 'inventoryQuantity'} inventoryItem {{ id tracked {levels} }}"
+        self.items = Lookup("InventoryItem", f"id tracked {levels}")
+        stock = f"{'' if shape.location else 'inventoryQuantity'} inventoryItem {{ {self.items.fields} }}"
         product = f"product {{ id {PRODUCT} handle tags updatedAt {metafields.selection(shape.product_metafields)} }}"
         own = f"id sku title price compareAtPrice barcode updatedAt {metafields.selection(shape.variant_metafields)}"
         self.by_id = Lookup("ProductVariant", f"{own} {stock} {product}")

@@ -106,6 +106,16 @@ class Reader:
         nodes = self.api.lookup(asked.by_id, ids)
         return [records.variant_from_node(node, asked.shape) if node else None for node in nodes]
 
+    def levels(self, items: Sequence[str]) -> Iterator[Event]:
+        """The stock of inventory items."""
+        if not items:
+            return
+        asked = self.variant_queries
+        for item in filter(None, self.api.lookup(asked.items, items) if asked.shape.locations else ()):
+            data, updated = records.levels_of(item, asked.shape)
+            if updated:
+                yield records.level_event(item["id"], data, updated)
+
     def by_sku(self, skus: Sequence[str]) -> dict[str, list[Event]]:
         """The variants with exactly these SKUs.  The search also finds similar ones."""
         found: dict[str, list[Event]] = {sku: [] for sku in skus}

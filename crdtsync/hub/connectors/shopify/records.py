@@ -135,28 +135,44 @@ def variant_event(product: Node, variant: Node, stock: int | None, stock_updated
     return Event("products", data, time=version, version=version, ref=aliases[0], aliases=aliases)
 
 
-def variant_from_node(node: Node, shape: VariantShape) -> Event:
-    """A level is absent if stock is not tracked, or if the location does not stock the variant."""
-    product, item = node["product"], node["inventoryItem"]
+def level_event(item: object, data: Node, updated: str) -> Event:
+    """It has no key, and applies to the variant of an inventory item."""
+    version = seconds(updated)
+    return Event("products", data, time=version, version=version, aliases=[gid("InventoryItem", item)])
+
+
+def levels_of(item: Node, shape: VariantShape) -> tuple[Node, str | None]:
+    """The stock fields of an inventory item, and when they last changed.
+
+    A level is absent if stock is not tracked, or if the location does not stock the item.
+    """
     stocked = {id: level for id in shape.locations if item["tracked"] and (level := item.get(f"at{id}"))}
-    levels, held = {}, {}
+    levels, held, data = {}, {}, Node()
     for id, level in stocked.items():
         quantities = {each["name"]: each["quantity"] for each in level["quantities"]}
         held[id] = sum(quantities.get(name, 0) for name in HELD)
         levels[id] = quantities["available"] + (held[id] if shape.adds_held else 0)
-    stock = levels.get(shape.location) if shape.location else node.get("inventoryQuantity")
+    if shape.location in levels:
+        data["stock"] = levels[shape.location]
+    if shape.levels:
+        data["levels"] = {id: levels[id] for id in shape.levels if id in levels}
+    if shape.locations:
+        data["held"] = held
+    return data, max((level["updatedAt"] for level in stocked.values()), default=None)
+
+
+def variant_from_node(node: Node, shape: VariantShape) -> Event:
+    product, item = node["product"], node["inventoryItem"]
+    levels, levels_updated = levels_of(item, shape)
     event = variant_event(
         {**product, "body_html": product["descriptionHtml"], "product_type": product["productType"]}
         | {"updated_at": product["updatedAt"]},
         {**node, "compare_at_price": node["compareAtPrice"], "inventory_item_id": item["id"]}
         | {"updated_at": node["updatedAt"]},
-        stock if item["tracked"] else None,
-        max((level["updatedAt"] for level in stocked.values()), default=None),
+        node.get("inventoryQuantity") if item["tracked"] and not shape.location else None,
+        levels_updated,
     )
-    if shape.levels:
-        event.data["levels"] = {id: levels[id] for id in shape.levels if id in levels}
-    if shape.locations:
-        event.data["held"] = held
+    event.data |= levels
     if shape.product_metafields:
         event.data["metafields"] = metafields.read(product, shape.product_metafields)
     if shape.variant_metafields:

@@ -5,18 +5,21 @@ from __future__ import annotations
 import base64
 import hmac
 import time
-from collections.abc import Callable
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Receipt, Request
 from crdtsync.hub.connectors.shopify import records
 from crdtsync.hub.connectors.shopify.api import Node
+from crdtsync.hub.connectors.shopify.completion import INCOMPLETE
+from crdtsync.hub.connectors.shopify.orders.details import tells_refunds
 from crdtsync.hub.connectors.shopify.orders.events import order_event
+from crdtsync.hub.connectors.shopify.orders.stock import has_returns
 from crdtsync.hub.connectors.shopify.records import gid, number
 from crdtsync.hub.connectors.shopify.settings import Settings
 from crdtsync.hub.connectors.shopify.usage import Usage
 
-RESOURCES = {"inventory_levels": "products", "refunds": "orders"}  # other topics start with their resource
+ABOUT_ORDERS = ("refunds", "returns", "fulfillment_orders", "reverse_fulfillment_orders")
+RESOURCES = {"inventory_levels": "products", **dict.fromkeys(ABOUT_ORDERS, "orders")}  # others start with theirs
 COMPLETE_ORDERS = ("create", "updated", "cancelled", "paid", "fulfilled", "partially_fulfilled")
 COMPLETE_CUSTOMERS = ("create", "update", "enable", "disable")
 DUTIES = {
@@ -28,9 +31,8 @@ DUTIES = {
 
 
 class Webhooks:
-    def __init__(self, settings: Settings, usage: Usage, needs_routing: Callable[[], bool]) -> None:
-        """`needs_routing` tells, without I/O, whether it may matter which location fulfils a line."""
-        self.settings, self.usage, self._needs_routing = settings, usage, needs_routing
+    def __init__(self, settings: Settings, usage: Usage) -> None:
+        self.settings, self.usage = settings, usage
 
     def receive(self, request: Request) -> Receipt:
         headers = request.headers
@@ -79,8 +81,6 @@ class Webhooks:
                 return Receipt([records.deletion(resource, gid("Product", body["id"]), deleted)])
             case "inventory_levels/update" | "inventory_levels/connect":
                 return self._level(body)
-            case "orders/edited" | "refunds/create":  # they carry only differences; orders/updated has the result
-                return Receipt(poll=True)
             case "orders/delete" if not self.usage.movements:  # deleting an order does not restock it
                 return Receipt([records.deletion(resource, gid("Order", body["id"]), deleted)])
             case "customers/delete":
@@ -93,12 +93,25 @@ class Webhooks:
                 return Receipt([Event("customers", data, error=DUTIES[topic])])
         if topic.startswith("orders/") and action in COMPLETE_ORDERS:
             return self._order(body)
+        if topic == "orders/edited" or topic.partition("/")[0] in ABOUT_ORDERS:
+            return self._part_of_order(body)
         if resource == "customers" and action in COMPLETE_CUSTOMERS:
             return Receipt([records.customer_event(body)])
         return Receipt()
 
     def _order(self, order: Node) -> Receipt:
-        return Receipt([order_event(order, self.usage, "")])
+        event = order_event(order, self.usage, "")
+        if self.settings.has_api and (has_returns(order) or (self.usage.order_records and not tells_refunds(order))):
+            event.data[INCOMPLETE] = True
+        return Receipt([event])
+
+    def _part_of_order(self, body: Node) -> Receipt:
+        """It carries only a difference.  After a refund or an edit, orders/updated has the result."""
+        part = body.get("moved_fulfillment_order") or body.get("fulfillment_order")
+        kind, named = ("FulfillmentOrder", part) if part else ("Order", body.get("order"))
+        if not (named and self.settings.has_api):
+            return Receipt(poll=True)
+        return Receipt([Event("orders", {INCOMPLETE: True}, ref=gid(kind, named["id"]))])
 
     def _product(self, product: Node) -> Receipt:
         """`inventory_quantity` is the sum over all locations.  Only the first 100 variants are in the body."""
@@ -110,12 +123,16 @@ class Webhooks:
         return Receipt(events, poll=len(product.get("variant_gids") or ()) > len(variants))
 
     def _level(self, level: Node) -> Receipt:
-        if number(level["location_id"]) != self.settings.location or level["available"] is None:
+        if self.usage.all_levels:  # as one field, the level of one location would replace those of all
+            return Receipt(poll=True)
+        location, data = number(level["location_id"]), Node()
+        if location == self.settings.location:
+            data["stock"] = level["available"]
+        if location in self.usage.levels:
+            data["levels"] = {location: level["available"]}
+        if not data or level["available"] is None:
             return Receipt()
-        version, item = records.seconds(level["updated_at"]), gid("InventoryItem", level["inventory_item_id"])
-        return Receipt(
-            [Event("products", {"stock": level["available"]}, time=version, version=version, aliases=[item])]
-        )
+        return Receipt([records.level_event(level["inventory_item_id"], data, level["updated_at"])])
 
     def _redact(self, body: Node, triggered: float) -> Receipt:
         events = []

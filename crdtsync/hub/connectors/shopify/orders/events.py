@@ -24,7 +24,9 @@ def order_event(order: Node, usage: Usage, location: str) -> Event:
         "cancelled_at": moment(order["cancelled_at"]) if order.get("cancelled_at") else None,
         "test": order.get("test", False),
         "lines": [
-            _line(line, stock, usage, location if "assignments" in order else "") for line in order["line_items"]
+            _line(line, taken, place, usage)
+            for line in order["line_items"]
+            for place, taken in _parts(stock, number(line["id"]), usage, location)
         ],
     }
     if usage.order_records:
@@ -38,21 +40,36 @@ def order_event(order: Node, usage: Usage, location: str) -> Event:
             tags=tags(order.get("tags")),
             order=order_object(order),
         )
-    # Refunds and cancellation cannot be undone, so they order the states of one second.
-    refunded = sum(row["quantity"] for refund in order.get("refunds") or () for row in refund["refund_line_items"])
-    revisions = bool(order.get("cancelled_at")) + refunded
-    version, ref = seconds(order["updated_at"]) + revisions / (revisions + 1), gid("Order", order["id"])
     changed = seconds(order["updated_at"], *(row["updated_at"] for row in order.get("assignments", ())))
-    return Event("orders", data, time=changed, version=version, ref=ref, aliases=[ref] if usage.order_records else ())
+    steps, ref = _steps(order), gid("Order", order["id"])
+    aliases = [ref] if usage.order_records else []
+    return Event("orders", data, time=changed, version=changed + steps / (steps + 1), ref=ref, aliases=aliases)
 
 
-def _line(line: Node, stock: OrderStock, usage: Usage, location: str) -> Node:
-    id = number(line["id"])
-    taken = (stock.by_location(id).get(location, Taken()) if location else stock.in_all(id)).as_fields()
-    found = {"id": id, "sku": text(line.get("sku")), "quantity": line["quantity"], "units": taken["units"]}
+def _steps(order: Node) -> int:
+    """A count that grows with each refund, restock, move and cancellation.  It orders the states of one second."""
+    refunded = sum(row["quantity"] for refund in order.get("refunds") or () for row in refund["refund_line_items"])
+    read = len(order.get("assignments", ())) + len(order.get("dispositions", ()))
+    return int(bool(order.get("cancelled_at")) + refunded + read)
+
+
+def _parts(stock: OrderStock, line: str, usage: Usage, location: str) -> list[tuple[str | None, Taken]]:
+    """What a line has taken from the stock that the hub follows, with the location where the hub follows several."""
+    if not stock.is_routed:
+        return [(None, stock.in_all(line))]
+    places = stock.by_location(line)
+    if usage.by_location and places:
+        return list(places.items())
+    return [(None, places.get(location, Taken()))]
+
+
+def _line(line: Node, taken: Taken, location: str | None, usage: Usage) -> Node:
+    found = {"id": number(line["id"]), "sku": text(line.get("sku")), "quantity": line["quantity"], "units": taken.units}
     if usage.order_records:
         found.update(title=line.get("title"), price=money(line.get("price")))
     if usage.movements:
-        variants = [gid("ProductVariant", line["variant_id"])] if line.get("variant_id") else []
-        found.update(returns=taken["returns"], variants=variants)
+        found["variants"] = [gid("ProductVariant", line["variant_id"])] if line.get("variant_id") else []
+        found["returns"] = [{"amount": each.units, "at": each.at} for each in taken.restocks]
+    if location:
+        found.update(location=location, quantity=taken.sold)
     return found

@@ -24,7 +24,7 @@ class OrderReader:
 
     @property
     def may_need_routing(self) -> bool:
-        return self._usage.movements and bool(self._location)
+        return self._usage.by_location or (self._usage.movements and bool(self._location))
 
     @property
     def needs_routing(self) -> bool:

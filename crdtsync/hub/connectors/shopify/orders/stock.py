@@ -30,9 +30,9 @@ class Taken:
     sold: int = 0
     restocks: list[Restock] = field(default_factory=list)
 
-    def as_fields(self) -> Node:
-        returns = [{"amount": each.units, "at": each.at} for each in self.restocks]
-        return {"units": self.sold - sum(each.units for each in self.restocks), "returns": returns}
+    @property
+    def units(self) -> int:
+        return self.sold - sum(each.units for each in self.restocks)
 
 
 def _location(row: Node) -> str | None:
@@ -43,6 +43,7 @@ class OrderStock:
     """`order` has the shape of a webhook."""
 
     def __init__(self, order: Node) -> None:
+        self.is_routed = "assignments" in order  # it tells which locations fulfil it
         self._quantities = {number(line["id"]): line["quantity"] for line in order["line_items"]}
         self._restocks: dict[str, list[Restock]] = defaultdict(list)
         self._removed = Counter[str]()  # refunded or returned, with or without restocking

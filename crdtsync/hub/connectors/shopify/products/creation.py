@@ -50,6 +50,7 @@ def create(reader: Reader, stock: StockWriter, items: Sequence[Item], tracked: S
     asked, created = reader.variant_queries, []
     for (item,), payload in product_set(asked.by_id.fields).run(reader.api, calls):
         item.found(variant_from_node(payload["product"]["variants"]["nodes"][0], asked.shape))
+        item.stored = {name: item.before[name] for name in flat(item.write.data) if name in item.before}
         created.append(item)
     return created
 
