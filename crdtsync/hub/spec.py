@@ -16,7 +16,7 @@ POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manua
 # Keys of `[[flows]]` that a connector may have had first.  If its `Options` has one of them, it stays the connector's.
 LATER_KEYS = (
     *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
-    *("deliver", "since", "when", "table_like", "all_columns"),
+    *("deliver", "since", "when", "table_like", "all_columns", "unexplained", "sells"),
     *("each", "document", "lines"),
 )
 
@@ -91,10 +91,24 @@ class Field(Table):
     pii: bool = False
     priority: int = 0
     deadline: Seconds = Seconds(86_400)
+    locations: list[str] = []  # of a ledger.  Each becomes a ledger of its own, and this field is their total
+
+
+def location_field(name: str, location: str) -> str:
+    """The field that has one location's level of a ledger."""
+    return f"{name}_{location}"
+
+
+class Sells(Table):
+    """What a flow's system may sell of a ledger."""
+
+    field: str = ""  # the entity's only ledger, if it is left out
+    locations: list[str] = msgspec.field(default_factory=list, name="from")  # empty: all
+    margin: Annotated[int, Meta(ge=0)] = 0
 
 
 class Movements(Table, omit_defaults=True):
-    """How a flow reads ledger movements from a document, such as an order.  All but two are JMESPath expressions."""
+    """How a flow reads ledger movements from a document, such as an order.  Most are JMESPath expressions."""
 
     field: str
     document: str = "id"
@@ -106,6 +120,10 @@ class Movements(Table, omit_defaults=True):
     record: str = ""  # the system's aliases of the records that may hold a line's stock, most specific first
     returns: str = ""  # a line's list of {amount, at}: units that went back into stock.  `amount` is net of them
     location: str = ""  # the system's id or name of the place whose stock a line moves
+    locations: dict[str, str] = {}  # no expression: the ledger's location for each of the system's, or "" to skip it
+    source: str = msgspec.field(default="", name="from")  # with `to`: the places between which a line moves its amount
+    to: str = ""
+    count: str = ""  # in place of `amount`: a line is no movement, but the level that its location has
     trashed: str = ""  # evaluated on a deleted document: whether it comes with its lines, and they still count
 
 
@@ -155,6 +173,8 @@ class Flow(Table):
     table_like: str = ""  # a system.  The hub creates the flow's table like the entity's there, and adds new columns
     all_columns: bool = False  # without a `map`: the columns of its table, whichever fields the entity lists
     foreign_keys: dict[str, str] = {}  # of the entity
+    unexplained: Literal["correct", "adjust", "conflict"] = "correct"  # for a level that no order explains in time
+    sells: Sells | None = None
     each: str | list[str] = ""  # a list in the system's documents, whose elements are the records; or lists in lists
     document: str = "id"  # with `each`: identifies a document that no flow reads whole
     lines: str = ""  # of a shop's shipments: the entity whose records are their lines

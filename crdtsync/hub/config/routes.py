@@ -8,12 +8,14 @@ import msgspec
 
 from crdtsync.hub import state
 from crdtsync.hub.config.mappers import further_shape, keeps_keys, mapper_for
+from crdtsync.hub.config.stock import stock_flows
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_DELETES, Rules
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
+from crdtsync.hub.mapping.offers import Offer, offers_of
 from crdtsync.hub.pii import Cipher
-from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.spec import Flow, HubConfig, location_field
 
 
 @dataclass
@@ -28,6 +30,9 @@ class Route:
     exact: bool  # the system has a log in which every change has a version of its own
     places: str  # names the rows about keys that differ in the system: of the link, or of a one-way flow
     moves_rows: bool  # the hub changes keys in place there
+    # By field, the levels that the system changes by itself and does not count.  The hub keeps an account of each.
+    offers: dict[str, Offer]
+    counted_by_rows: frozenset[str]  # the entity's ledgers for which some flow has `movements.count`
 
 
 def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State | None = None) -> dict[str, Route]:
@@ -58,8 +63,25 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             and writer.deliver == "state"
             and not (writer.dry_run or reader.dry_run or keeps_keys(config, writer))
             and connector.renames_in_place(writer),
+            offers=_offers(config, flow, fields[flow.entity]),
+            counted_by_rows=_counted_by_rows(config, flow.entity),
         )
     return routes
+
+
+def _offers(config: HubConfig, flow: Flow, fields: Fields) -> dict[str, Offer]:
+    reader, writer = stock_flows(config, flow) or (None, None)
+    if reader is None or writer is None or reader.dry_run or writer.dry_run:
+        return {}
+    sends = Mapper(writer, fields).sends
+    offers = offers_of(writer, fields.entity.fields)
+    return {name: offer for name, offer in offers.items() if sends(name) and name in (reader.map or offers)}
+
+
+def _counted_by_rows(config: HubConfig, entity: str) -> frozenset[str]:
+    fields, specs = config.entities[entity].fields, (flow.movements for flow in config.flows if flow.entity == entity)
+    names = [spec.field for spec in specs if spec and spec.count]
+    return frozenset([*names, *(location_field(name, each) for name in names for each in fields[name].locations)])
 
 
 def consumer_name(route: Route) -> str:
@@ -75,6 +97,7 @@ def _policies(config: HubConfig, flow: Flow) -> dict[str, str]:
     fields = config.entities[flow.entity].fields
     policies = {name: field.merge for name, field in fields.items()}
     policies |= {name: IGNORED for name, policy in policies.items() if policy == "ledger" and not flow.counts}
+    policies |= {name: IGNORED for name, field in fields.items() if field.locations}
     policies |= dict.fromkeys(flow.write_only, IGNORED)
     return policies if flow.deletes else {**policies, EXISTS: NO_DELETES}
 
@@ -92,6 +115,7 @@ def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
         flow.read_only,
     ]
     shape += [flow.write_only, flow.creates, *further_shape(config, flow)]
+    shape += [msgspec.to_builtins(flow.sells)] if flow.sells else []
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
     fields = ["*"] if flow.all_columns else fields
     options = msgspec.to_builtins(flow.options, enc_hook=str)

@@ -11,7 +11,7 @@ from crdtsync.hub.mapping.values import SIMPLE, converter, plain
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pieces import MARK, Reference, has_references
 from crdtsync.hub.pii import Cipher
-from crdtsync.hub.spec import Entity
+from crdtsync.hub.spec import Entity, location_field
 from crdtsync.hub.state import State
 
 
@@ -23,6 +23,12 @@ class Fields:
         self.converters = {name: converter(field) for name, field in entity.fields.items()}
         self.personal = frozenset(name for name, field in entity.fields.items() if field.pii)
         self.ledgers = frozenset(name for name, field in entity.fields.items() if field.merge == "ledger")
+        self.totals = {  # those of the `ledgers` that only add up their locations, with the fields of these
+            name: [location_field(name, each) for each in field.locations]
+            for name, field in entity.fields.items()
+            if field.locations
+        }
+        self.stored_ledgers = self.ledgers - self.totals.keys()  # that have the type `ledger` in a record's map
         self.typed = {name for name, convert in self.converters.items() if convert is not plain}
 
     def convert(self, values: dict[str, Any]) -> dict[str, Any]:

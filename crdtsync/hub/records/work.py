@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from crdtsync.hub import codec, compiled, state
+from crdtsync.hub.links.account import Account
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change, PackedChange
 from crdtsync.hub.records import stored
@@ -43,6 +44,18 @@ class Post(Struct):
     id: str
     amount: int
     time: float
+    is_count: bool = False  # then `amount` is the level
+    # Notes it in the accounts of its system, and returns their rows, which have to be written in the same batch.
+    book: Callable[[], dict[str, Any]] = dict
+
+    def write(self, store: State) -> dict[str, Any]:
+        """Returns the result of `book`."""
+        ledger = store.bucket.map(self.record).ledger(self.ledger)
+        if self.is_count:
+            ledger.count(self.amount, at=self.time)
+        else:
+            ledger.post(self.id, self.amount, at=self.time)
+        return self.book()
 
 
 class EntityWork:
@@ -152,6 +165,7 @@ class Work:
         self.early: dict[str, Any] = {}  # rows to write before the records, because a repeat of them is harmless
         self.late: dict[str, Any] = {}  # rows to write with or after the last record, such as a position
         self.posts: dict[str, list[Post]] = {}  # by the key of their document's row in `late`
+        self.accounts: dict[str, dict[str, Account]] = {}  # by the key of their row; see `accounts.py`
         self.moved_links: list[tuple[str, str, str]] = []  # (prefix, old key, new key)
         self._read: dict[str, Any] = {}  # see `cached`
 

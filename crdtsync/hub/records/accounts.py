@@ -1,0 +1,136 @@
+"""The stored accounts of a shop's stock levels; see `links/account.py`.
+
+A record's accounts in one system share a row.  It is not the link's, because it changes in the batch that posts an
+order, before the links of that page are written.  Only the node that runs the system writes it, and only from format 2
+on: a hub of format 1 would book orders without it.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from crdtsync.hub import codec, state
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.links.account import SECOND, Account
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.state import State
+
+ByField = dict[str, Account]
+_decode = codec.decoder(ByField)
+
+
+def accounts_prefix(entity: str, link_prefix: str) -> str:
+    """Of the rows.  It is below the entity's, so that a two-way flow learns of their changes."""
+    base = state.entity_prefix(entity)
+    return f"{base}a/{link_prefix.removeprefix(base + 'l/')}"
+
+
+def stored_accounts(store: State, entity: str, link_prefix: str, key: str) -> ByField:
+    (row,) = store.rows.packed(accounts_prefix(entity, link_prefix), [key])
+    return {} if row is None else _decode(row)
+
+
+def all_accounts(store: State, entity: str, link_prefix: str) -> Iterator[tuple[str, ByField]]:
+    """With the keys of their records."""
+    prefix = accounts_prefix(entity, link_prefix)
+    return ((row.key.removeprefix(prefix), _decode(row.value)) for row in store.bucket.items(prefix))
+
+
+class Accounts:
+    """Those of one two-way link.  `route` is one of its flows."""
+
+    def __init__(self, route: Route) -> None:
+        self._route, self._prefix = route, accounts_prefix(route.flow.entity, route.link_prefix)
+
+    def are_kept(self, work: Work) -> bool:
+        return bool(self._route.offers) and work.entity(self._route.flow.entity).layout.format >= 2
+
+    def row_key(self, record: Record) -> str:
+        return self._prefix + record.key
+
+    def of(self, work: Work, record: Record) -> ByField:
+        """As they are stored, with the changes of this unit of work.  Call `save` after a change."""
+        found = work.accounts.get(row_key := self.row_key(record))
+        if found is None:
+            found = work.accounts[row_key] = work.cached(row_key, _decode) or {}
+        return found
+
+    def save(self, work: Work, record: Record) -> None:
+        """In the batch that has the record's links."""
+        record.rows[self.row_key(record)] = self.of(work, record) or None
+
+    def follow(self, work: Work, record: Record) -> ByField:
+        """The record's accounts, with the levels that its link has now.  It opens and ends them as needed."""
+        accounts, link = self.of(work, record), work.link(record, self._route.link_prefix)
+        for name in self._route.offers.keys() | accounts.keys():
+            if link.intent is not None and name in link.intent.values:
+                continue  # the echo of a write can come before its answer
+            account, level = accounts.get(name), link.known.get(name)
+            has_level = name in self._route.offers and type(level) is int and link.exists
+            if account is not None and not (has_level and account.basis == basis_of(record, link, name)):
+                self._end(work, record, name)
+            if has_level and (record.merged.exists or not record.merged.version or record.to_merge):
+                self._observe(work, record, link, name)
+        return accounts
+
+    def _end(self, work: Work, record: Record, name: str) -> None:
+        account = self.of(work, record).pop(name)
+        if account.conflict:
+            record.rows |= lapsed_conflict(work, account.conflict, "The system no longer has this level.")
+        self.save(work, record)
+
+    def _observe(self, work: Work, record: Record, link: Link, name: str) -> None:
+        accounts, level, now = self.of(work, record), link.known[name], time.time()
+        moments = link.history.moments if link.history else []
+        if is_new := name not in accounts:
+            accounts[name] = self._opened(record, link, name, now)
+        if accounts[name].observe(level, moments[-1].time if moments else now, now) or is_new:
+            self.save(work, record)
+
+    def _opened(self, record: Record, link: Link, name: str, now: float) -> Account:
+        """A first level is accepted.  One that has changed unwatched, as before an upgrade, may lack its orders."""
+        level, target = link.known[name], self._route.offers[name].level_in(record.merged.values)
+        moments = link.history.moments if link.history else []
+        read_from = min(math.floor(moments[0].time), now) if moments else now
+        account = Account(level, basis_of(record, link, name), read_from, min(link.synced, now) + SECOND, read_from)
+        has_changed = any(each.get(name) not in (None, level) for moment in moments for each in moment.seen)
+        if target is not None and target != level and (has_changed or name in link.written):
+            account.expected = target
+            account.doubt(level - target, now)
+        return account
+
+    def book(self, work: Work, record: Record, name: str, amount: int, since: float, at: float) -> dict[str, ByField]:
+        """See `Account.book`.  Returns the row, if it has changed.  The caller writes it."""
+        accounts = self.follow(work, record)
+        if name in accounts and accounts[name].book(amount, since, at, time.time()):
+            return {self.row_key(record): accounts}
+        return {}
+
+    def move(self, work: Work, record: Record, target: Record) -> None:
+        """The record has got another key."""
+        accounts = self.of(work, record)
+        work.accounts[self.row_key(record)], work.accounts[self.row_key(target)] = {}, accounts
+        self.save(work, record)
+        self.save(work, target)
+        for account in accounts.values():
+            if account.conflict and (row := work.get(state.OPEN_CONFLICTS + account.conflict)):
+                target.rows[state.OPEN_CONFLICTS + account.conflict] = row | {"key": target.key}
+
+
+def basis_of(record: Record, link: Link, name: str) -> list[Any]:
+    """An account ends with its record, and with a write that it has missed, as under another hub file."""
+    written = link.written.get(name)
+    return [float(record.merged.deleted_at), None if written is None else written.value]
+
+
+def lapsed_conflict(work: Work, id: str, reason: str) -> dict[str, Any]:
+    """The rows that close a conflict, if it is still open."""
+    if (row := work.get(state.OPEN_CONFLICTS + id)) is None:
+        return {}
+    closed = row | {"status": "lapsed", "reason": reason, "closed": time.time()}
+    return {state.OPEN_CONFLICTS + id: None, state.CLOSED_CONFLICTS + id: closed}

@@ -1,0 +1,27 @@
+"""Reads a record's ledgers as they are in the store now, which can be ahead of its merged state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+
+LONG_AGO = 1.0  # the time of a document without one that was there before the hub: any count includes it
+NOBODY = ""  # in place of the system that has counted a location which starts from nothing
+
+
+def level_of(work: Work, record: Record, name: str) -> int:
+    return work.state.bucket.map(record.name).ledger(name).value
+
+
+def counted_at(work: Work, record: Record, names: Iterable[str]) -> float:
+    """The time of the latest count in any of these ledgers, or 0."""
+    stored = work.state.bucket.map(record.name)
+    return max((at.timestamp() for name in names if (at := stored.ledger(name).counted_at)), default=0)
+
+
+def is_counted(record: Record, name: str) -> bool:
+    """As of the last merge."""
+    winner = record.merged.winners.get(name)
+    return winner is not None and winner.system != NOBODY
