@@ -61,12 +61,15 @@ class Committer:
         while work.posts:
             with bucket.batch():
                 size = 0
+                accounts: dict[str, Any] = {}
                 while work.posts and size < POSTS_PER_BATCH:
                     row_key, posts = work.posts.popitem()
                     self._store.rows.put(row_key, work.late.pop(row_key))
                     for post in posts:
-                        bucket.map(post.record).ledger(post.ledger).post(post.id, post.amount, at=post.time)
+                        accounts |= post.write(self._store)
                     size += len(posts)
+                for row_key, row in accounts.items():
+                    self._store.rows.put(row_key, row)
 
     def commit(self, work: Work, *, owns_records: bool = False) -> None:
         """Write everything else.  Raises one of REFUSED, possibly after some batches were written.

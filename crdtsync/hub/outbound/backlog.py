@@ -23,6 +23,7 @@ from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd, ends_prefix
 from crdtsync.hub.logs.cursors import Cursor, Position
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.accounts import accounts_prefix
 from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.state import State
 
@@ -130,6 +131,7 @@ class RowReader:
         flow, store = route.flow, pipeline.state
         self._pipeline, self._flow, self._two_way, name = pipeline, flow, route.two_way, consumer_name(route)
         self._prefixes = [state.merged_prefix(flow.entity), *([route.link_prefix] if route.two_way else [])]
+        self._prefixes += [accounts_prefix(flow.entity, route.link_prefix)] if route.offers else []
         prefix = state.entity_prefix(flow.entity) if route.two_way else state.merged_prefix(flow.entity)
         consumer = store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=flow.batch_size)
         self._follower = FlowFollower(consumer, flow.entity, flow.link, 0 if flow.rate else HANDED_MAX)

@@ -150,6 +150,9 @@ def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool
 def _rules(pipeline: Pipeline, entity: str) -> str:
     """A digest of what merging depends on."""
     fields = msgspec.to_builtins(pipeline.config.entities[entity].fields, enc_hook=float)
+    for field in fields.values():
+        if not field["locations"]:  # so that an upgrade does not merge all records again
+            del field["locations"]
     readers = [route for route in pipeline.routes.values() if route.flow.entity == entity and route.flow.inbound]
     return state.digest(fields, [[route.link_prefix, route.fingerprint] for route in readers])
 

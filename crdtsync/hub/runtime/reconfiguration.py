@@ -12,7 +12,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.logs import change_starts, cursors
-from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.merge import flow_conflicts, level_conflicts
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
@@ -121,3 +121,11 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
         if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:
             flow_conflicts.lapse(store, id, "The flow was removed.")
+        elif row["kind"] == level_conflicts.KIND and not _is_judged(pipeline, row):
+            flow_conflicts.lapse(store, id, "No flow writes this level to the system any more.")
+
+
+def _is_judged(pipeline: Pipeline, conflict: dict[str, Any]) -> bool:
+    place = (conflict["sides"][0]["system"], conflict["entity"])
+    routes = (route for route in pipeline.routes.values() if (route.flow.system, route.flow.entity) == place)
+    return any(conflict["field"] in route.offers for route in routes)

@@ -10,7 +10,7 @@ from crdtsync.hub import state
 from crdtsync.hub.edits import overlaps
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import change_starts
-from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.merge import flow_conflicts, level_conflicts
 from crdtsync.hub.merge.publishing import publish
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pipeline import Pipeline
@@ -41,6 +41,9 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> No
             return
         if flow_conflicts.is_about_flow(row):
             flow_conflicts.resolve(pipeline.state, row, value, by, reason)
+            return
+        if row["kind"] == level_conflicts.KIND:
+            level_conflicts.resolve(work, row, value, by, reason)
             return
         merger, record, name = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"]), row["field"]
         try:

@@ -9,10 +9,10 @@ from operator import itemgetter
 from typing import Any
 
 from crdtsync.hub import state
-from crdtsync.hub.edits.movements import Posted
 from crdtsync.hub.logs import cursors, metrics, undo_log
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.posted import Posted
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.worker import Worker
 
@@ -105,7 +105,9 @@ class Retainer:
     def _movements(self, worker: Worker) -> None:
         """Ledgers first: a document that is forgotten while its movements still count could be posted twice."""
         entities = {
-            name: merger.fields.ledgers for name, merger in self._pipeline.mergers.items() if merger.fields.ledgers
+            name: merger.fields.stored_ledgers
+            for name, merger in self._pipeline.mergers.items()
+            if merger.fields.ledgers
         }
         cutoff = time.time() - max(self._keep.movements, self._longest_absence() if entities else 0)
         for entity, ledgers in entities.items():

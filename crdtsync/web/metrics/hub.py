@@ -23,7 +23,7 @@ FLOW = ("flow", "direction")
 LATENCY, LATENCY_LABELS = "crdtsync_hub_latency_seconds", ("flow", "stage", "tier")
 OUTCOMES = {"in": ("applied", "quarantined", "failed"), "out": ("delivered", "retried", "dead", "failed")}
 VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "verified", "off", "pending")
-CONFLICT_KINDS = ("concurrent", "manual", "review", "negative", "error", "creation")
+CONFLICT_KINDS = ("concurrent", "manual", "review", "negative", "error", "creation", "unexplained")
 
 
 def _counted(name: str) -> Read:

@@ -12,6 +12,7 @@ const CAUSES = {
   review: "A change is larger than this field's limit for review.",
   error: "The field's merge policy raised an error.",
   negative: "The level is below its minimum. Count it, and enter the result.",
+  unexplained: "A shop's stock level differs from the ledger, and no order explains it. The shop's side books the difference; the hub's side takes it back.",
   concurrent: "Several systems edited this field at the same time, and its policy decided.",
   deletions: "Many records are gone from a system. The hub deletes none of them until a person decides.",
   restore: "A system has gone back to an earlier state. New writes flow, and the rest waits for a person.",
