@@ -324,7 +324,9 @@ class Link(Struct, array_like=True):
 
     def erased(self) -> Link:
         """A link without any values, which is enough to delete the record in the system."""
-        return Link(self.version, {EXISTS: self.exists}, ref=self.ref if self.exists else None, synced=self.synced)
+        ref = self.ref if self.exists else None
+        refused = {EXISTS: False} if self.refused.get(EXISTS) is False else {}  # or it would be sent without end
+        return Link(self.version, {EXISTS: self.exists}, ref=ref, synced=self.synced, refused=refused)
 
     # -- storage
 
