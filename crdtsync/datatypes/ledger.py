@@ -63,8 +63,13 @@ def _count_of(image: bytes | None) -> Count:
 
 
 def _movement_of(image: bytes | None) -> Movement | None:
-    versions = [Movement(*version) for version in siblings(image)]
-    return max(versions, key=lambda version: (version.revision, -version.at, version.amount), default=None)
+    versions = siblings(image)
+    return _winner(versions) if versions else None
+
+
+def _winner(versions: list[Any]) -> Movement:
+    movements = (Movement(*version) for version in versions)
+    return max(movements, key=lambda movement: (movement.revision, -movement.at, movement.amount))
 
 
 def check_id(id: Any) -> bytes:
@@ -194,9 +199,18 @@ class Total:
 
 
 def value(rows: Sequence[Row], skip: int) -> int:
-    """Return the level."""
-    total = Total(rows, skip)
-    return total.count.level + total.moved
+    """Return the level. The change feed calls it with up to a slice of movements, so it builds no `Total`."""
+    counted, moved = Count(), 0
+    for rowkey, image in rows:  # the count comes first
+        tail = rowkey[skip:]
+        if tail == COUNT_TAIL:
+            counted = _count_of(image)
+        elif tail == SUM_TAIL:
+            moved += siblings(image)[0]
+        elif versions := siblings(image):
+            _, at, amount = versions[0] if len(versions) == 1 else _winner(versions)
+            moved += amount if at > counted.at else 0
+    return counted.level + moved
 
 
 def counted_at(rows: Sequence[Row], skip: int) -> Any:
