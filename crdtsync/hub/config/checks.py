@@ -11,7 +11,7 @@ from typing import Any
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
 from crdtsync.hub import expressions
-from crdtsync.hub.config import changes, orders
+from crdtsync.hub.config import changes, orders, stock
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -200,13 +200,7 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
     ):
         yield (*keys, "map"), f"{personal[0]!r} is personal data. Allow it with pii = true, or list it in `read_only`."
     yield from (((*keys, key), message) for key, message in changes.mistakes(config, flow))
-    if movements := flow.movements:
-        if flow.direction != "in" or movements.field not in fields or fields[movements.field].merge != "ledger":
-            yield (*keys, "movements"), '`movements` needs direction = "in" and a field with merge = "ledger".'
-        of_lines = (movements.document, movements.lines, movements.id, movements.amount, movements.at)
-        optional = (movements.record, movements.returns, movements.location, movements.trashed)
-        for path in filter(None, (*of_lines, *optional)):
-            yield from _attempt((*keys, "movements"), expressions.getter, path)
+    yield from (((*keys, key), message) for key, message in stock.mistakes(config, flow))
 
 
 def _writable(expression: str) -> None:

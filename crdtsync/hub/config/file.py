@@ -16,6 +16,7 @@ from urllib.parse import unquote
 import msgspec
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.config import stock
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.choices import choices_at
 from crdtsync.hub.config.documents import settle_element_flows
@@ -169,6 +170,11 @@ class _Reader:
             field: self.convert({"merge": spec} if isinstance(spec, str) else spec, Field, (*keys, "fields", field))
             for field, spec in fields.items()
         }
+        for field, spec in list(entity.fields.items()):
+            try:
+                entity.fields |= stock.location_fields(field, spec, entity.fields)
+            except ValueError as error:
+                raise self.fail((*keys, "fields", field), str(error)) from None
         return entity
 
     def system(self, name: str, value: Any) -> System:
@@ -202,6 +208,8 @@ class _Reader:
         flow, options = self.split({**defaults, **table}, Flow, connector.Options, keys)
         entity = self.config.entities[flow.entity]
         flow.options, flow.fields, flow.foreign_keys = options, entity.fields, entity.foreign_keys
+        if flow.sells is not None and not flow.sells.field:
+            flow.sells.field = stock.only_ledger(entity.fields)
         return flow
 
 

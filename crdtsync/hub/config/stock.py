@@ -87,7 +87,7 @@ def _movement_mistakes(flow: Flow, spec: Movements) -> Iterator[str]:
         yield '`movements` needs direction = "in" and a field with merge = "ledger".'
         return
     paths = (spec.document, spec.lines, spec.id, spec.amount, spec.at, spec.record, spec.returns, spec.location)
-    for path in filter(None, (*paths, spec.source, spec.to, spec.count)):
+    for path in filter(None, (*paths, spec.source, spec.to, spec.count, spec.trashed)):
         try:
             expressions.getter(path)
         except ValueError as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from crdtsync.hub import expressions
 from crdtsync.hub.expressions import MISSING
@@ -42,11 +43,12 @@ class Document(Struct):
 class DocumentReader:
     def __init__(self, spec: Movements, mapper: Mapper) -> None:
         self._spec, self._mapper = spec, mapper
-        self._document, self._id, self._amount = map(expressions.getter, (spec.document, spec.id, spec.amount))
+        self._amount_path = spec.count or spec.amount
+        self._document, self._id, self._amount = map(expressions.getter, (spec.document, spec.id, self._amount_path))
         self._lines = expressions.getter(spec.lines) if spec.lines else lambda data: data
-        self._at, self._record, self._returns, self._location = (
+        self._at, self._record, self._returns, self._location, self._source = (
             expressions.getter(path) if path else lambda _: None
-            for path in (spec.at, spec.record, spec.returns, spec.location)
+            for path in (spec.at, spec.record, spec.returns, spec.location or spec.to, spec.source)
         )
 
     def read(self, data: dict[str, Any], when: float, *, empty: bool) -> Document:
@@ -60,10 +62,31 @@ class DocumentReader:
         except (ValueError, TypeError) as error:
             raise Invalid(f"The document's movements cannot be read: {error!s:.200}.") from None
 
+    def read_counts(self, data: dict[str, Any], when: float, *, gone: bool) -> Document:
+        """Lines whose amounts are levels.  One without a level is left out, and all are 0 in a row that is `gone`."""
+        try:
+            at, lines = None if gone else self._at(data), _list_of(self._lines(data))
+            if gone:
+                found = [Line(self._mapper.key(one), "", 0, [], [], _text(self._location(one))) for one in lines]
+            else:
+                found = self._read_lines(
+                    [one for one in lines if not isinstance(one, dict) or self._amount(one) is not None]
+                )
+            return Document("", when if at in ABSENT else to_datetime(at).timestamp(), found)
+        except (ValueError, TypeError, AttributeError) as error:
+            raise Invalid(f"The count cannot be read: {error!s:.200}.") from None
+
     def _read_lines(self, lines: Any) -> list[Line]:
         if not isinstance(lines := [lines] if isinstance(lines, dict) else lines, list):
             raise ValueError(f"`{self._spec.lines}` is not a list of lines")
-        return [self._read_line(number, line) for number, line in enumerate(lines, 1)]
+        found = [self._read_line(number, line) for number, line in enumerate(lines, 1)]
+        if not self._spec.to:
+            return found
+        sources = [_text(self._source(line)) for line in lines]
+        if not all([*sources, *(line.location for line in found)]):
+            raise ValueError(f"a transfer needs both `{self._spec.source}` and `{self._spec.to}`")
+        left = (replace(line, amount=-line.amount, location=name) for line, name in zip(found, sources, strict=True))
+        return [*found, *left]
 
     def _read_line(self, number: int, line: Any) -> Line:
         spec = self._spec
@@ -71,7 +94,7 @@ class DocumentReader:
             raise ValueError(f"line {number} is not an object")
         key, amount = self._mapper.key(line), _amount_of(self._amount(line))
         if amount is None:
-            raise ValueError(f"line {number} has no usable `{spec.amount}`")
+            raise ValueError(f"line {number} has no usable `{self._amount_path}`")
         aliases = [str(alias) for alias in _list_of(self._record(line)) if alias not in ABSENT]
         if key is None and not (spec.lines or aliases):
             raise ValueError(f"its key `{self._mapper.flow.key}` is missing")

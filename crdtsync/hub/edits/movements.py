@@ -9,8 +9,9 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -18,29 +19,31 @@ from msgspec.structs import replace
 from crdtsync.hub import expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits.documents import Document, DocumentReader, Line, Return
+from crdtsync.hub.edits.line_locations import LineLocations
 from crdtsync.hub.edits.line_records import LineRecords, is_deleted
 from crdtsync.hub.links.edit import Time
 from crdtsync.hub.pages import Arrival, Finding, Invalid, Reading
+from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.departures import last_departure, present_key
+from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at
 from crdtsync.hub.records.posted import REREADS, Posted, PostedLine
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements
 
-__all__ = ["MovementReader", "Posted"]
-
 log = logging.getLogger("crdtsync.hub")
 
-LONG_AGO = 1.0  # the time of a document without one that was there before the hub: any count includes it
-
-Lines = dict[tuple[str, str], PostedLine]  # by the key of the record and the id of the line
+Lines = dict[tuple[str, str, str], PostedLine]  # by the key of the record, the id of the line, and its location
 
 
 class _Wanted(Struct):
-    """What a line of a document has to add to one record."""
+    """What a line of a document has to add to one ledger."""
 
     amount: int = 0
     returns: list[Return] = []
+
+
+Goals = dict[tuple[str, str, str], _Wanted]  # like `Lines`
 
 
 class _Revision(NamedTuple):
@@ -55,7 +58,12 @@ class MovementReader:
         self._route, self._flow, self._spec, self._fold_after = route, route.flow, spec, fold_after
         self._is_trashed = expressions.predicate(spec.trashed) if spec.trashed else lambda _: False
         self._documents = DocumentReader(spec, route.mapper)
-        self._records = LineRecords(route, routes, [spec.field])
+        self._locations = locations = LineLocations(route.flow, spec, [each.flow for each in routes])
+        self._records = LineRecords(route, routes, [spec.field, *map(locations.ledger, locations.all)])
+        own = (
+            each for each in routes if (each.flow.system, each.flow.entity) == (route.flow.system, route.flow.entity)
+        )
+        self._accounts = [(each, Accounts(each)) for each in own if each.offers and each.flow.inbound]
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Post what has changed.  Raises Invalid."""
@@ -110,7 +118,7 @@ class MovementReader:
             revisions += found
         for revision in revisions:  # only now, since any line may be refused
             if not is_deleted(revision.record):
-                self._book(work, row_key, revision, arrival)
+                self._book(work, row_key, revision, arrival, is_new=posted is None)
         version, current = arrival.version, arrival.event.current
         if posted is None or revisions or (version, current) != (posted.version, posted.current):
             # Without `at`, only this row shows that a document is an old one, so it is kept for ever.
@@ -118,20 +126,38 @@ class MovementReader:
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values())).row()
         return list(dict.fromkeys(revision.record.name for revision in revisions))
 
-    def _book(self, work: Work, row_key: str, revision: _Revision, arrival: Arrival) -> None:
+    def _book(self, work: Work, row_key: str, revision: _Revision, arrival: Arrival, *, is_new: bool) -> None:
+        """`is_new`: the document is, so its movements have their own times.  A revision is made by the event."""
         record, line, difference = revision
-        id = state.digest(row_key, line.id, line.revision)[:24]
-        post = Post(record.name, self._spec.field, id, line.amount - line.amount_before, line.time)
+        id, ledger = state.digest(row_key, line.id, line.revision)[:24], self._locations.ledger(line.location)
+        post = Post(record.name, ledger, id, line.amount - line.amount_before, line.time)
+        if self._accounts:
+            since, at = (line.time, line.time) if is_new else (-math.inf, arrival.time)
+            post.book = partial(self._book_in_accounts, work, record, ledger, difference, since, at)
         work.posts.setdefault(row_key, []).append(post)
         record.touch(())
         record.caused_by(arrival, self._flow.system)
-        record.note_movement(self._spec.field, difference, line.time)
+        record.note_movement(ledger, difference, line.time)
 
-    # -- from the document's lines to records
+    def _book_in_accounts(
+        self, work: Work, record: Record, ledger: str, amount: int, since: Time, at: Time
+    ) -> dict[str, Any]:
+        """The system has moved its own level by this, so it must not be written there."""
+        rows: dict[str, Any] = {}
+        for route, accounts in self._accounts:
+            for name, offer in route.offers.items():
+                if ledger in offer.ledgers and accounts.are_kept(work):
+                    rows |= accounts.book(work, record, name, amount, since, at)
+        return rows
+
+    # -- from the document's lines to ledgers
 
     def _lines_of(self, work: Work, posted: Posted | None) -> Lines:
-        followed = (self._followed(work, line) for line in (posted.lines if posted else ()))
-        return {(line.key, line.id): line for line in followed}
+        lines, first = Lines(), self._locations.first
+        for stored in posted.lines if posted else ():
+            line = self._followed(work, stored if stored.location or not first else replace(stored, location=first))
+            lines[line.key, line.id, line.location] = line
+        return lines
 
     def _followed(self, work: Work, line: PostedLine) -> PostedLine:
         """A line under the key that its record has now."""
@@ -140,39 +166,65 @@ class MovementReader:
             return line
         return replace(line, key=key, since=last_departure(work, self._flow.entity, key), named=line.named or line.key)
 
-    def _wanted(self, work: Work, document: Document, lines: Lines, when: Time) -> dict[tuple[str, str], _Wanted]:
+    def _wanted(self, work: Work, document: Document, lines: Lines, when: Time) -> Goals:
         """A document's amounts by the keys that their records have now.  New lines are added to `lines`."""
-        earlier = {(line.named or line.key, line.id): line.key for line in lines.values()}
-        booked = _booked_keys(document, lines) if self._spec.record and lines else {}
-        wanted: dict[tuple[str, str], _Wanted] = {}
-        for line in document.lines:
-            key = self._booked_key(work, line, booked, lines, when) or self._records.holder(work, line)
-            named = ""
-            if key is None and line.key is not None:
-                key = earlier.get((line.key, line.id)) or self._records.named(work, line.key, when)
-                named = "" if key == line.key else line.key
-            if key is None:  # a line without a product, such as a fee, moves no stock
-                continue
-            known = lines.get((key, line.id))
-            since = last_departure(work, self._flow.entity, key) if known is None else known.since
-            lines[key, line.id] = replace(known or PostedLine(key, line.id, 0, when), since=since, named=named)
-            goal = wanted.setdefault((key, line.id), _Wanted())
+        wanted, unplaced, names = Goals(), Goals(), {}
+        for line, key, named in self._keyed(work, document, lines, when):
+            location, names[key, line.id] = self._locations.named(line.location), named
+            goal = (unplaced if location is None else wanted).setdefault((key, line.id, location or ""), _Wanted())
             goal.amount += line.amount
             goal.returns += line.returns
+        for (key, id, _), goal in unplaced.items():
+            self._place(work.record(self._flow.entity, key), id, goal, lines, wanted)
+        for place in wanted:
+            key, id, location = place
+            if (known := lines.get(place)) is None:
+                known = PostedLine(key, id, 0, when, since=last_departure(work, self._flow.entity, key))
+            lines[place] = replace(known, named=names[key, id], location=location)
         return wanted
+
+    def _place(self, record: Record, id: str, goal: _Wanted, lines: Lines, wanted: Goals) -> None:
+        """Add a line that names no location to `wanted`.  One with returns is not split."""
+        places = ((record.key, id, location) for location in self._locations.all)
+        booked = {place[2]: lines[place].amount for place in places if place in lines and place not in wanted}
+        if goal.returns and not booked:
+            sold = goal.amount - sum(each.units for each in goal.returns)
+            parts = {next(iter(self._locations.spread(record, sold, {}))): goal.amount}
+        else:
+            parts = self._locations.spread(record, goal.amount, booked)
+        for location, amount in parts.items():
+            part = wanted.setdefault((record.key, id, location), _Wanted())
+            part.amount += amount
+            part.returns += [] if booked else goal.returns
+
+    def _keyed(self, work: Work, document: Document, lines: Lines, when: Time) -> Iterator[tuple[Line, str, str]]:
+        """The lines that move stock, each with its record's key, and with its own if a rename has replaced that."""
+        earlier = {(line.named or line.key, line.id): line.key for line in lines.values()}
+        booked = _booked_keys(document, lines) if self._spec.record and lines else {}
+        for line in document.lines:
+            if self._locations.is_ignored(line.location):
+                continue
+            if key := self._booked_key(work, line, booked, lines, when) or self._records.holder(work, line):
+                yield line, key, ""
+            elif line.key is not None:  # a line without a product, such as a fee, moves no stock
+                key = earlier.get((line.key, line.id)) or self._records.named(work, line.key, when)
+                yield line, key, "" if key == line.key else line.key
 
     def _booked_key(self, work: Work, line: Line, booked: dict[str, str], lines: Lines, when: Time) -> str | None:
         """The record of a line that has been booked, whichever key the document gives it now."""
         key = booked.get(line.id)
         if key is None or self._records.has_other_product(work, line, key):
             return None
-        if is_deleted(work.record(self._flow.entity, key)):  # as after a change of key that could be no rename
-            successor = self._records.holder(work, line) or (line.key and self._records.named(work, line.key, when))
-            if successor and (successor, line.id) not in lines:
-                since = last_departure(work, self._flow.entity, successor)
-                lines[successor, line.id] = replace(lines.pop((key, line.id)), key=successor, since=since)
-                key = booked[line.id] = successor
-        return key
+        if not is_deleted(work.record(self._flow.entity, key)):
+            return key
+        # As after a change of key that could be no rename.
+        successor = self._records.holder(work, line) or (line.key and self._records.named(work, line.key, when))
+        if not successor or any(place[:2] == (successor, line.id) for place in lines):
+            return key
+        since, booked[line.id] = last_departure(work, self._flow.entity, successor), successor
+        for place in [place for place in lines if place[:2] == (key, line.id)]:
+            lines[successor, line.id, place[2]] = replace(lines.pop(place), key=successor, since=since)
+        return successor
 
     # -- from amounts to movements
 
@@ -181,9 +233,9 @@ class MovementReader:
         if amount == line.amount:
             return []
         record = work.record(self._flow.entity, line.key)
-        if line.was_posted and line.time <= self._counted_at(work, record) < when:
+        if line.was_posted and line.time <= counted_at(work, record, self._ledgers_of(line.location)) < when:
             return [_Revision(record, _next_revision(line, amount, when), amount - line.amount)]
-        if self._may_be_folded(work, record, line.time):
+        if self._may_be_folded(work, record, line.location, line.time):
             raise Invalid(
                 f"The movement of {record.name} is older than retention.movements, so it may have been counted "
                 "already. Check the stock, correct it with a count, and drop this dead letter."
@@ -196,7 +248,7 @@ class MovementReader:
         returns = [
             each
             for each in sorted(goal.returns)
-            if each.units and each.time > line.time and not self._may_be_folded(work, record, each.time)
+            if each.units and each.time > line.time and not self._may_be_folded(work, record, line.location, each.time)
         ]
         if not returns:
             return self._revisions(work, line, goal.amount, when)
@@ -207,15 +259,17 @@ class MovementReader:
             revisions.append(_Revision(record, line, each.units))
         return revisions
 
-    def _may_be_folded(self, work: Work, record: Record, at: Time) -> bool:
+    def _may_be_folded(self, work: Work, record: Record, location: str, at: Time) -> bool:
         """Whether a movement of this time may be part of the count that retention has made."""
         if at >= time.time() - self._fold_after:
             return False
-        return max(record.merged.time_of(self._spec.field), LONG_AGO) < at <= self._counted_at(work, record)
+        counted = max(record.merged.time_of(name) for name in self._ledgers_of(location))
+        return max(counted, LONG_AGO) < at <= counted_at(work, record, self._ledgers_of(location))
 
-    def _counted_at(self, work: Work, record: Record) -> float:
-        counted = work.state.bucket.map(record.name).ledger(self._spec.field).counted_at
-        return counted.timestamp() if counted else 0
+    def _ledgers_of(self, location: str) -> set[str]:
+        """Until a record's next merge, its first location may lack the ledger from before there were any."""
+        ledger = self._locations.ledger(location)
+        return {ledger, self._spec.field} if location == self._locations.first else {ledger}
 
 
 def _next_revision(line: PostedLine, amount: int, when: float) -> PostedLine:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from crdtsync.hub import state
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
-from crdtsync.hub.edits.stage import find_edits, reader_for
+from crdtsync.hub.edits.stage import find_edits, follow_levels, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.documents import DOCUMENTS_AT_ONCE, Documents
 from crdtsync.hub.inbound.express import Express, Taken
@@ -22,6 +22,7 @@ from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.pages import Arrival, Origin
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.posted import REREADS
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ class Intake:
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._documents.flows
         ]
         self._page_size = DOCUMENTS_AT_ONCE if self._documents.flows else EVENTS_AT_ONCE
+        self._accounts = {route.flow.name: Accounts(route) for route in self.routes if route.offers}
         self._quarantine = Quarantine(pipeline, system)
         self._reporter = Reporter(pipeline, system)
         is_plain = self._reporter.logs_plainly and pipeline.spans is None
@@ -85,6 +87,7 @@ class Intake:
                 traced = self._start_spans(spans, origin, arrivals)
                 readings = map_page(arrivals, mappings)
                 findings = self._documents.add_findings(work, arrivals, find_edits(readings, self._readers, work))
+                follow_levels(findings, self._accounts, work)
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
                 has_rereads = any(key.startswith(REREADS) for key in work.late)

@@ -31,6 +31,7 @@ class Source:
             methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
             flows = [flow for flow in connector.flows if flow.verify and not (flow.movements or flow.dry_run)]
             self.verified = {flow.name for flow in flows if flow.deliver == "state" and connector.lists_records(flow)}
+            self._lag = float(connector.lag())
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
         self.gaps = self._intake.gaps
         self._flows = [route.flow for route in self._intake.routes]
@@ -83,8 +84,23 @@ class Source:
 
     def catch_up(self, flow: Flow, waiting: Worker) -> None:
         """Return after a complete poll that began after this call, if polls bring movements of the flow's entity."""
-        if "poll" in self.workers and any(other.movements and other.entity == flow.entity for other in self._flows):
+        if self._polls_orders(flow):
             self._poller.await_poll(self.workers["poll"], waiting, "Stock is corrected only after reading the orders")
+
+    def orders_read_until(self, flow: Flow) -> float:
+        """The time before which every order that has changed one of the flow's levels has been read."""
+        until = self._poller.began_at if self._polls_orders(flow) else time.time()
+        if "stream" in self.workers:
+            until = min(until, self._pages.read_until)
+        return until - self._lag
+
+    def read_orders_until(self, flow: Flow, moment: float) -> None:
+        """Ask for a poll if one would bring `orders_read_until` to this time.  Levels that wait share their polls."""
+        if self._polls_orders(flow) and time.time() >= max(moment + self._lag, self._poller.began_at + self._lag / 10):
+            self._poller.request()
+
+    def _polls_orders(self, flow: Flow) -> bool:
+        return "poll" in self.workers and any(other.movements and other.entity == flow.entity for other in self._flows)
 
     def _reader_of(self, flow: Flow) -> Route:
         links = self._pipeline.routes[flow.name].link_prefix

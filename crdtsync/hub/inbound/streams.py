@@ -150,6 +150,7 @@ class Poller:
         self._changed = threading.Condition()
         self._wanted = False
         self._began = self._due = 0.0  # when the last complete poll began, and when the next is due
+        self.began_at = 0.0  # the first of those, in seconds since 1970
 
     def run(self, worker: Worker) -> None:
         with self._changed:
@@ -159,8 +160,10 @@ class Poller:
                 self._changed.wait(min(WAKE, due - now))
                 return
             self._wanted = False
+        began_at = time.time()
         if self._reader.read("poll", worker):
             with self._changed:
+                self.began_at = began_at
                 self._began, self._due = now, time.monotonic() + self._interval
                 self._changed.notify_all()
 

@@ -12,6 +12,7 @@ from crdtsync.hub import expressions
 from crdtsync.hub.expressions import MISSING
 from crdtsync.hub.json_null import as_none
 from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.mapping.offers import offers_of, ruled_fields
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pieces import has_references
@@ -46,6 +47,8 @@ class Mapper:
         outward = flow.transform_out if flow.inbound else flow.transform
         self._transform_out = expressions.function(outward) if outward else None
         self._withheld = {*flow.read_only, *(() if flow.pii else fields.personal)}
+        offers = offers_of(flow, fields.entity.fields)
+        self._offers = {name: offers[name] for name in ruled_fields(flow, fields.entity.fields)}
         self._names: set[str] = set()  # of the last record that was read; they are valid
         self._sent: set[str] = set()  # the fields that the flow wrote of the last record
         self._listed = {} if flow.all_columns else fields.converters  # the fields that stand in for a `map`
@@ -62,7 +65,7 @@ class Mapper:
 
     def writing_columns(self) -> Columns | None:
         """None unless the flow writes plain columns, without a transform or personal data."""
-        if self._only_key is None or self._transform_out or self.fields.personal:
+        if self._only_key is None or self._transform_out or self.fields.personal or self._offers:
             return None
         if self._paths:
             return Columns(self._only_key, self._columns) if self._columns else None
@@ -170,7 +173,10 @@ class Mapper:
         return data
 
     def select(self, values: Mapping[str, Any]) -> dict[str, Any]:
-        """The fields that the flow writes."""
+        """The fields that the flow writes, with the levels that its system may sell."""
+        if self._offers:
+            offered = {name: offer.level_in(values) for name, offer in self._offers.items()}
+            values = {**values, **{name: level for name, level in offered.items() if level is not None}}
         if self._sent.issuperset(values) and (self.table_columns is None or self.table_columns.issuperset(values)):
             return dict(values)
         selected = {name: value for name, value in values.items() if self.sends(name)}

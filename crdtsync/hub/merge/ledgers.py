@@ -17,6 +17,7 @@ from crdtsync.hub.merge.candidates import set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.records.departures import present_key
+from crdtsync.hub.records.ledger_reads import LONG_AGO, is_counted, level_of
 from crdtsync.hub.records.merged import Winner, is_parking_key
 from crdtsync.hub.records.record import Record, Source
 from crdtsync.hub.records.work import Work
@@ -40,6 +41,7 @@ class Ledgers:
 
     def __init__(self, fields: Fields, routes: list[Route], conflicts: Conflicts) -> None:
         self._specs, self._routes, self._conflicts = fields.entity.fields, routes, conflicts
+        self._totals = fields.totals
         self._uncounted = {name for name in fields.ledgers if not any(_counts(route, name) for route in routes)}
 
     def merge(self, work: Work, record: Record, name: str, counts: list[Candidate], level: Any) -> list[LevelChange]:
@@ -51,16 +53,14 @@ class Ledgers:
         ledger = stored.ledger(name)
         previous = record.cause.levels.get(name, self._last_level(record, name))
         count = next((one for one in reversed(counts) if one.value is not None), None)
-        if name not in merged.winners and (counted_at := ledger.counted_at) is not None:
-            merged.winners[name] = Winner(STORE, counted_at.timestamp())
-        if name not in merged.winners:
-            if level is not UNKNOWN and not ledger.exists:  # a plain value: it is the opening count
-                stored.remove(name)
-                merged.values.pop(name, None)
-                if count is None and type(level) is int:
-                    count = _undated(STORE, STORE, level)
-            if count is None and name in self._uncounted:
-                count = self._opening_level(work, record, name)
+        self._note_posted_count(record, name, ledger, has_moved=level != previous)
+        if name not in merged.winners and level is not UNKNOWN and not ledger.exists:
+            stored.remove(name)  # a plain value: it is the opening count
+            merged.values.pop(name, None)
+            if count is None and type(level) is int:
+                count = _undated(STORE, STORE, level)
+        if count is None and name in self._uncounted and not is_counted(record, name):
+            count = self._opening_level(work, record, name)
         moves = self._movements(work, record, name, previous, level)
         if count is not None and (name not in merged.winners or count.time > merged.time_of(name) + TICK):
             source = _source_of_count(record, name, count)
@@ -72,11 +72,43 @@ class Ledgers:
                 moves.append((source, Movement(name, level - uncounted, count.time, is_count=True)))
         if name not in merged.winners or type(level) is not int:
             return []
-        self._publish(record, name, level)
+        self.publish(record, name, level)
         return [] if previous is None else self._level_changes(name, previous, moves)
 
+    def _note_posted_count(self, record: Record, name: str, ledger: Ledger, *, has_moved: bool) -> None:
+        """A count that is in the ledger already: from a service, or from a flow with `movements.count`."""
+        winners, source = record.merged.winners, record.cause.counts.get(name)
+        if source is None and name in winners and (is_counted(record, name) or not has_moved):
+            return
+        if (at := ledger.counted_at) is not None and (name not in winners or at.timestamp() > LONG_AGO):
+            winners[name], record.merged_changed = Winner(source.system if source else STORE, at.timestamp()), True
+
+    def open_total(self, work: Work, record: Record, name: str, plain: Any) -> str | None:
+        """Count a first level that is only known in total on a location, and return the field of that.
+
+        `plain` is what a service has put in the record's map.
+        """
+        part, count = self._totals[name][0], _undated(STORE, STORE, plain) if type(plain) is int else None
+        if count is None and (count := self._opening_level(work, record, name)) is not None:
+            route = next(route for route in self._routes if route.flow.link == count.link)
+            part = route.offers[name].ledgers[0] if name in route.offers else part
+            count = count if part in self._uncounted else None
+        if count is None:
+            return None
+        work.state.bucket.map(record.name).ledger(part).count(count.value, at=(now := time.time()))
+        record.merged.winners[part] = Winner(count.system, now)
+        return part
+
     def count(self, work: Work, record: Record, name: str, level: int, at: float) -> None:
-        """Take a person's count.  Merge the record afterwards."""
+        """Take a person's count.  Merge the record afterwards.
+
+        That of a total counts the location that is furthest below 0, or else the first, so that the total results.
+        """
+        if name in self._totals:
+            levels = {part: level_of(work, record, part) for part in self._totals[name]}
+            name = min(levels, key=lambda part: min(levels[part], 0))
+            level -= sum(levels.values()) - levels[name]
+            record.cause.resolved.append(name)
         if (previous := self._last_level(record, name)) is not None:
             record.cause.levels[name] = previous
         work.state.bucket.map(record.name).ledger(name).count(level, at=at)
@@ -86,7 +118,8 @@ class Ledgers:
         """Pass on what was posted to a key after its record had left, as by a till that was offline."""
         key, bucket = present_key(work, record.entity, record.key, record.merged.version - 1), work.state.bucket
         if key != record.key and (work.record(record.entity, key).merged.exists or is_parking_key(key)):
-            add_entries(bucket.map(f"{record.entity}:{key}").ledger(name), bucket.map(record.name).ledger(name).entries)
+            target = bucket.map(f"{record.entity}:{key}").ledger(self._totals.get(name, [name])[0])
+            add_entries(target, bucket.map(record.name).ledger(name).entries)
 
     def _last_level(self, record: Record, name: str) -> int | None:
         """At the last merge, even if that was below the field's `min`."""
@@ -112,6 +145,8 @@ class Ledgers:
         rest = level - previous - sum(movement.amount for _, movement in posted)
         if name in cause.resolved:
             return [*posted, (cause.source, Movement(name, rest, counted_at, is_count=True))]
+        if name in cause.counts:
+            return [(cause.counts[name], Movement(name, rest, counted_at, is_count=True)), *posted]
         is_count = counted_at > max(record.merged.time, record.merged.time_of(name)) + 2 * TICK
         return [(Source(STORE, cause.stored_at), Movement(name, rest, counted_at, is_count)), *posted]
 
@@ -130,11 +165,15 @@ class Ledgers:
     def _opening_level(self, work: Work, record: Record, name: str) -> Candidate | None:
         """Where no system counts, the first level that one reports is the opening count."""
         for route in self._routes:
-            if (level := work.link(record, route.link_prefix).known.get(name)) is not None:
+            link = work.link(record, route.link_prefix)
+            if (level := link.known.get(name)) is not None and not (
+                name in link.written and name in record.merged.winners
+            ):
                 return _undated(route.flow.system, route.flow.link, level)
         return None
 
-    def _publish(self, record: Record, name: str, level: int) -> None:
+    def publish(self, record: Record, name: str, level: int) -> None:
+        """A level below the field's `min` is published as that, and opens a conflict."""
         spec = self._specs[name]
         record.merged.values[name] = self._published(name, level)
         if record.merged.values[name] != level:
@@ -163,5 +202,7 @@ def _undated(system: str, link: str, level: Any) -> Candidate:
 
 
 def _counts(route: Route, name: str) -> bool:
-    """Whether a change of the level in the flow's system is a stock-take."""
+    """Whether a change of the level in the flow's system is a stock-take, or rows of counts give the level."""
+    if name in route.counted_by_rows:
+        return True
     return route.rules.policies[name] == "ledger" and (not route.flow.map or name in route.flow.map)

@@ -17,6 +17,7 @@ from crdtsync.hub.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain
 from crdtsync.hub.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable
+from crdtsync.hub.merge.totals import Total
 from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -45,6 +46,8 @@ class Merger:
         self._policies = Policies(specs)
         self._service_edits = ServiceEdits(fields, self._policies)
         self._ledgers = Ledgers(fields, routes, conflicts)
+        self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
+        self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
         self._creations = Creations(routes, conflicts)
         self._limits = {
             name: threshold(spec.review_above) for name, spec in specs.items() if spec.review_above is not None
@@ -83,9 +86,7 @@ class Merger:
         else:
             self._merge_edits(record, editors)
         if merged.exists:
-            for name in self.fields.ledgers:
-                counts = candidates_of(merged, editors, name)
-                levels += self._ledgers.merge(work, record, name, counts, stored.get(name, UNKNOWN))
+            levels = self._merge_levels(work, record, editors, stored)
             record.updates |= self._map_updates(record, stored)
         else:
             record.delete = existed or not stored.keys() <= self.fields.ledgers
@@ -102,6 +103,17 @@ class Merger:
                 records.changes.append(change)
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
+
+    def _merge_levels(
+        self, work: Work, record: Record, editors: list[Editor], stored: dict[str, Any]
+    ) -> list[LevelChange]:
+        levels: list[LevelChange] = []
+        for name in self._single_ledgers:
+            counts = candidates_of(record.merged, editors, name)
+            levels += self._ledgers.merge(work, record, name, counts, stored.get(name, UNKNOWN))
+        for total in self._totals:
+            levels += total.merge(work, record, editors, stored)
+        return levels
 
     def _merge_edits(self, record: Record, editors: list[Editor]) -> None:
         existed = record.merged.exists
@@ -260,7 +272,7 @@ class Merger:
         return {
             name: value
             for name, value in record.merged.values.items()
-            if name not in self.fields.ledgers and present.get(name, UNKNOWN) != value
+            if name not in self.fields.stored_ledgers and present.get(name, UNKNOWN) != value
         }
 
     def resolve(self, work: Work, record: Record, name: str, value: Any, by: str, reason: str) -> None:

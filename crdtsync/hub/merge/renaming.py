@@ -19,6 +19,7 @@ from crdtsync.hub.logs import cursors, dead_letters
 from crdtsync.hub.logs.change_log import Change, ChangeKind
 from crdtsync.hub.pages import Arrival
 from crdtsync.hub.pii import is_sealed
+from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.departures import Departure, note_departure
 from crdtsync.hub.records.merged import PARKING, Merged, Moved, Winner, is_parking_key, next_version
 from crdtsync.hub.records.places import Places
@@ -109,6 +110,8 @@ class Renamer:
         if route is None or is_source or (link.may_exist and (route.moves_rows or not route.two_way)):
             moved, left = link, self._vacated(link, arrival) if is_source else Link(link.version)
             work.moved_links.append((prefix, record.key, target.key))
+            if route is not None and route.offers:
+                Accounts(route).move(work, record, target)
             if route is not None:
                 Places(work, route).follow(record.key, target.key)
         else:  # the rows stay under their keys and get their new records' values, so only the edits move
@@ -155,7 +158,8 @@ class Renamer:
 
     def _move_map(self, work: Work, record: Record, target: Record) -> None:
         """Movements that were posted to the new key before the record came stay there."""
-        names, stored = self._fields.ledgers, work.state.bucket.map(record.name)
+        stored, fields = work.state.bucket.map(record.name), self._fields
+        names = fields.stored_ledgers | {name for name in fields.totals if stored.ledger(name).exists}  # not moved yet
         record.delete = True
         if target.merged.exists:
             target.updates = {name: value for name, value in target.merged.values.items() if name not in names}

@@ -89,6 +89,7 @@ class Comparison:
         self.started = time.time()
         self.read = 0  # records that the system has
         self.keyless = 0  # of them, those without a readable key
+        self.waiting: set[str] = set()  # the keys of the records with a stock level that has yet to be judged
         self.unjudged = 0  # rows and records that were passed over, since their keys were being changed
 
     def listed(self) -> Iterator[tuple[Listed, list[Mismatch]]]:
@@ -123,6 +124,9 @@ class Comparison:
         states = side.states(self._store, [key for key, _ in unclear])
         for (key, event), (merged, link) in zip(unclear, states, strict=True):
             differences = side.differences(key, event, merged, link)
+            if differences and (waiting := side.waiting_levels(self._store, key, link)):
+                self.waiting.add(key)
+                differences = [each for each in differences if (each.field, each.found) not in waiting.items()]
             if differences or side.is_news(key, event, link):
                 found.append(Mismatch(key, event, differences, merged, link))
         return found

@@ -142,6 +142,11 @@ class Reconciler:
                 outcome.add(each.key, each.differences)
             if fix:
                 self._repair_listed(side, outcome, different)
+        if comparison.waiting:
+            outcome.note(
+                f"Stock levels that wait for their orders or for a person: {len(comparison.waiting):,}. "
+                f"`crdtsync hub why {side.flow.entity}:{min(comparison.waiting)}` shows one."
+            )
         vanished: dict[str, Vanished] = {}
         for mismatches in comparison.absent():
             for each in mismatches:
@@ -249,4 +254,5 @@ class Reconciler:
         """Whether a system's value is the store's, or its own form of that."""
         ((merged, link),) = side.states(self._store, [key])
         found = side.route.mapper.fields.comparable(key, {name: values[name]}, link.known, merged.values)
-        return name in merged.values and replace(link, known=found, pending={}).has(name, merged.values[name])
+        values = merged.values | (side.writer.mapper.select(merged.values) if side.writer else {})
+        return name in values and replace(link, known=found, pending={}).has(name, values[name])

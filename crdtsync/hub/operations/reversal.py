@@ -40,6 +40,7 @@ class Rules(Struct):
     selection: Selection
     ledgers: frozenset[str]
     was_inserted: Callable[[Entry], bool]  # whether a creation is known to be that of a new row
+    totals: dict[str, list[str]] = {}  # see `Fields.totals`.  They follow their locations
 
 
 class _FieldChange(Struct):
@@ -65,6 +66,7 @@ class Reversal:
         self._version = 0  # after the last change
 
     def take(self, entry: Entry, selected: bool) -> None:
+        entry = self._on_first_location(entry)
         change = entry.change
         self._version = change.version
         if self._merged.erased:
@@ -91,11 +93,21 @@ class Reversal:
         else:
             self._take_update(change.old, change.new)
 
+    def _on_first_location(self, entry: Entry) -> Entry:
+        """That is where a movement is now which was made before its ledger had locations."""
+        movement = entry.change.movement
+        if movement is None or movement.field not in self._rules.totals:
+            return entry
+        moved = replace(movement, field=self._rules.totals[movement.field][0])
+        return entry._replace(change=replace(entry.change, movement=moved))
+
     # -- selected changes
 
     def _take_update(self, old: Values, new: Values) -> None:
         for name in self._rules.selection.among(old | new):
             earlier = self._fields.get(name)
+            if name in self._rules.totals:
+                continue
             if name in self._rules.ledgers:
                 self._skip(name, "its opening count")
             elif earlier is None or earlier.obstacle:
@@ -120,7 +132,7 @@ class Reversal:
                 old, new = before.get(name), values.get(name)
                 if old != new and name not in self._rules.ledgers:
                     self._fields[name] = _FieldChange(old, new)
-                elif old != new and type(old) is int and type(new) is int:
+                elif old != new and type(old) is int and type(new) is int and name not in self._rules.totals:
                     counted_at = max(entry.committed, entry.change.time)
                     self._movements[entry.id, name] = MovementStep(entry.id, name, old - new, counted_at)
         elif self._rules.was_inserted(entry):
@@ -202,7 +214,8 @@ class Reversal:
             self._drop_all("changed since")
             return None
         if self._deleted is not None:
-            fields = {name: FieldStep(value) for name, value in self._deleted.items()}
+            derived = {name for name, parts in self._rules.totals.items() if parts[0] in self._deleted}
+            fields = {name: FieldStep(value) for name, value in self._deleted.items() if name not in derived}
             return Step(self._key, "restore", merged.version, fields)
         if self._created:
             return Step(self._key, "delete", merged.version)

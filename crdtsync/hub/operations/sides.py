@@ -9,13 +9,14 @@ from msgspec.structs import astuple, replace
 from crdtsync.hub import codec, expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.links.edit import EXISTS, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.operations.stamps import stamped
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pieces import Reference
+from crdtsync.hub.records.accounts import stored_accounts
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import Creation, Settled
@@ -188,10 +189,15 @@ class Side:
         present = replace(link, known=fields.comparable(key, values, link.known, merged.values), pending={})
         for name, value in values.items():
             written = name in sent and not merged.held(name)
-            expected = merged.values[name] if written else link.known.get(name)
+            expected = sent[name] if written else link.known.get(name)
             if not (present.has(name, expected) if written else present.known[name] == expected):
                 found.append(Difference("differing", name, value, expected, name in fields.personal))
         return found
+
+    def waiting_levels(self, store: State, key: str, link: Link) -> Snapshot:
+        """The system's levels that differ from the ledger's only until the hub or a person has judged them."""
+        accounts = stored_accounts(store, self.flow.entity, self.route.link_prefix, key) if self.route.offers else {}
+        return {name: link.known.get(name) for name, account in accounts.items() if account.unexplained}
 
     def _has_crossed_filter(self, event: Event, values: dict[str, Any] | None, link: Link) -> bool:
         """Whether the row has left the flow's filter, or has come back, without the hub's knowing."""

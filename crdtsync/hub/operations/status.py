@@ -9,6 +9,7 @@ from typing import Any
 from crdtsync.hub import state
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
+from crdtsync.hub.merge import level_conflicts
 from crdtsync.hub.operations import health
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.reading import backlog, instant
@@ -81,10 +82,11 @@ def status(store: State) -> Row:
         places.append((row["system"], row["flow"], row["kind"]))
         losses += [row] if row.get("lost") else []
     letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
-    conflicts = []
+    conflicts, disputed = [], 0
     gaps: dict[str, str] = {}  # by flow, the id of its conflict about lost changes
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
         conflicts.append((row["entity"], row["deadline"]))
+        disputed += row["kind"] == level_conflicts.KIND
         gaps |= {row["flow"]: row["id"]} if row["kind"] == "gap" else {}
     lags = outbound_lags(store, hub)
     systems, flows = [], []
@@ -114,6 +116,10 @@ def status(store: State) -> Row:
     }
     problems = _too_old(store, beats) + _problems(hub, beats, flows)
     warnings = _warnings(found, beats)
+    if disputed:
+        warnings.append(
+            f"Unexplained stock levels that wait for a person: {disputed:,}. See: crdtsync hub conflicts list"
+        )
     overall = "failing" if problems else "degraded" if warnings else "healthy"
     return {"healthy": not problems, "state": overall, "problems": problems, "warnings": warnings, **found}
 

@@ -124,7 +124,8 @@ class Plan:
         self._db.execute("INSERT INTO parts VALUES (?, ?)", (entity, undo_log.compress_steps(packed)))
 
     def _steps(self, entity: str, changes: ChangesByRecord) -> Iterator[Step]:
-        rules = Rules(self.selection, Fields(self._hub.entity(entity), None).ledgers, self._inserts.has)
+        fields = Fields(self._hub.entity(entity), None)
+        rules = Rules(self.selection, fields.ledgers, self._inserts.has, fields.totals)
         for keys in chunks(changes.keys()):
             for key, row in zip(keys, self._store.rows.packed(state.merged_prefix(entity), keys), strict=True):
                 merged = read_merged(row)

@@ -102,8 +102,9 @@ def _link_status(flow: FlowInfo, mapper: Mapper, link: Link, merged: Merged) -> 
         return "pending" if created else "deleted"
     if not merged.exists:
         return "pending" if flow.outbound and (flow.deletes or merged.erased) else "differs"
-    sent = mapper.select(merged.values).keys() if flow.outbound else set()
-    names = {name for name, value in merged.values.items() if not link.has(name, value)} & {*sent, *link.known}
+    written = mapper.select(merged.values) if flow.outbound else {}
+    sent, values = written.keys(), merged.values | written
+    names = {name for name, value in values.items() if not link.has(name, value)} & {*sent, *link.known}
     if any(map(merged.held, {*sent, *link.known})):
         return "conflict"
     return "pending" if names & sent or link.intent else "differs" if names else "synced"

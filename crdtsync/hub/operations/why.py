@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import Any
 
 from crdtsync.hub import state
@@ -12,10 +14,12 @@ from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import instant, is_key, shown
+from crdtsync.hub.records.accounts import stored_accounts
+from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spec import STORE, Field
+from crdtsync.hub.spec import STORE, Field, location_field
 from crdtsync.hub.state import LinkInfo, State
 
 Row = dict[str, Any]
@@ -47,6 +51,8 @@ def why(store: State, name: str) -> Row:
                 row["note"] = f"Resolved by {decided['by']}: {decided['reason']}"
             else:
                 row["note"] = _note(store, f"{entity}:{key}", merged, field, spec)
+            if spec.merge == "ledger":
+                row["note"] = " ".join(filter(None, [row["note"], *_account_notes(store, record, links, field)]))
             fields.append(row)
     source, time = _source(merged, EXISTS)
     return {
@@ -131,6 +137,26 @@ def _overruled(conflict: Row, spec: Field) -> list[Row]:
 def _note(store: State, record: str, merged: Merged, name: str, spec: Field) -> str:
     if kind := merged.open_conflict(name):
         return f"Conflict {merged.conflicts[name].id} ({kind}) is open."
+    if spec.locations:
+        parts = (f"{each} {merged.values.get(location_field(name, each), 0):,}" for each in spec.locations)
+        return f"The total of its locations: {', '.join(parts)}."
     if spec.merge == "ledger" and (counted := store.bucket.map(record).ledger(name).counted_at):
+        if counted.timestamp() <= LONG_AGO:
+            return "It has not been counted, so it is the sum of its movements."
         return f"The count of {counted:%Y-%m-%d %H:%M:%S} UTC, plus the movements since."
     return ""
+
+
+def _account_notes(store: State, record: Record, links: dict[str, LinkInfo], name: str) -> Iterator[str]:
+    """What is unexplained about a level in each shop, and what became of the last such difference."""
+    for prefix, link in links.items():
+        if (account := stored_accounts(store, record.entity, prefix, record.key).get(name)) is None:
+            continue
+        if account.disputed:
+            yield f"{link.system} differs by {account.disputed:+,}: conflict {account.conflict} is open."
+        if waiting := account.unexplained - account.disputed:
+            yield f"{link.system} has {account.level:,}, of which {waiting:+,} waits for its orders."
+        if (verdict := account.verdict) is not None and verdict.outcome != "conflict":
+            done = "corrected there" if verdict.outcome == "correct" else "booked as an adjustment"
+            when = datetime.fromtimestamp(verdict.time, UTC)
+            yield f"An unexplained {verdict.amount:+,} in {link.system} was {done} on {when:%Y-%m-%d %H:%M:%S} UTC."

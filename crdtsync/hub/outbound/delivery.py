@@ -22,6 +22,7 @@ from crdtsync.hub.outbound.backlog import Backlog, Due, has_position
 from crdtsync.hub.outbound.moves import Mover
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.outbound.unexplained import Judge
 from crdtsync.hub.outbound.weights import fitting
 from crdtsync.hub.outbound.writer import Writer
 from crdtsync.hub.pages import Item
@@ -52,6 +53,9 @@ class Delivery:
         self._planner = TwoWay(pipeline, route) if route.two_way else OneWay(pipeline, route)
         self._writer = Writer(flow, self._planner, self.worker)
         self._mover = Mover(pipeline, route, self._planner, self.worker, source) if route.moves_rows else None
+        self._judge: Judge | None = None
+        if isinstance(self._planner, TwoWay) and route.offers:
+            self._judge = Judge(pipeline, route, self._planner.levels, source)
         self._moving = False  # the mover has more to do
         self._size = min(flow.batch_size, max(1, int(flow.rate))) if flow.rate else flow.batch_size
         self._serving = False  # the last look at the operators' requests found some
@@ -86,6 +90,8 @@ class Delivery:
                 next_request = now + WAKE / 2
                 self._go_on()
                 self._serve(requests)
+                if self._judge is not None and self._judge.run(self.worker.connector):
+                    next_request = now
             if now < next_batch:
                 self.worker.sleep(0 if self._serving else min(WAKE, next_batch - now))
             else:

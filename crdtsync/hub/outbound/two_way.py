@@ -15,6 +15,7 @@ from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import item_for_intent
+from crdtsync.hub.outbound.levels import Levels, LevelWrites
 from crdtsync.hub.outbound.settled import SettledWrites
 from crdtsync.hub.pages import Invalid, Item, Plan
 from crdtsync.hub.pipeline import Pipeline
@@ -31,6 +32,7 @@ class TwoWay:
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled = SettledWrites(route)
+        self.levels = LevelWrites(route)
         self.failures = Failures(pipeline, route)
 
     # -- plan
@@ -48,7 +50,8 @@ class TwoWay:
             for key in self._settled.plan(records, keys, plan.items):
                 record = records.record(key)
                 link = work.link(record, self._route.link_prefix)
-                if intent := self._consider(plan, record, link, force, earlier):
+                levels = self.levels.plan(work, record, link)
+                if intent := self._consider(plan, record, link, levels, force, earlier):
                     wanted.append((record, link, intent))
                 elif link.refused and not (record.merged.exists or link.exists):
                     self._forget_refusal(work, record, link)
@@ -83,7 +86,9 @@ class TwoWay:
             for write in creations:
                 write.only_new = True
 
-    def _consider(self, plan: Plan, record: Record, link: Link, force: bool, earlier: Plan | None) -> Intent | None:
+    def _consider(
+        self, plan: Plan, record: Record, link: Link, levels: Levels, force: bool, earlier: Plan | None
+    ) -> Intent | None:
         """The write that a record needs, if any.  Reads that have to come first are added to `plan`."""
         self._note_failed_attempt(record, link)  # if the hub was stopped during it
         if link.intent is not None:
@@ -92,19 +97,19 @@ class TwoWay:
             plan.refs.append(link.ref)
             plan.doubts[record.key] = link.history.alternatives()
             return None
-        intent = self._intent(record.merged, link, force)
+        intent = self._intent(record.merged, link, levels, force)
         if intent is None:
             return None
         if earlier is None:
-            plan.catch_up |= self._stock_is_unexplained(link, intent)
+            plan.catch_up |= self._stock_is_unexplained(link, intent, levels)
         elif not force and self._newly_in_doubt(link, intent, earlier.doubts.get(record.key, {})):
             return None  # its link has changed since this batch was read, so a later batch has it again
         return intent
 
-    def _intent(self, merged: Merged, link: Link, force: bool) -> Intent | None:
+    def _intent(self, merged: Merged, link: Link, levels: Levels, force: bool) -> Intent | None:
         if not merged.version or (link.unmerged and link.unmerged != merged.inputs.get(self._flow.link)):
             return None  # writing before another node has merged this system's edit would undo the edit
-        values = self._differences(merged, link)
+        values = self._differences(merged, link, levels)
         if link.refused and not force and (EXISTS not in values or values == link.refused):
             values = {name: value for name, value in values.items() if link.refused.get(name, UNKNOWN) != value}
         if not values:
@@ -113,7 +118,7 @@ class TwoWay:
         known = {name: link.known[name] for name in values if name != EXISTS and name in link.known}
         return Intent(state.unique_id(), values, times, known, link.version)
 
-    def _differences(self, merged: Merged, link: Link) -> Snapshot:
+    def _differences(self, merged: Merged, link: Link, levels: Levels) -> Snapshot:
         """What the system lacks of a record, as far as the flow may write it."""
         flow = self._flow
         if not merged.exists:
@@ -121,7 +126,9 @@ class TwoWay:
         values = self._mapper.select(merged.values)
         if not link.exists:
             return {**values, EXISTS: True} if flow.creates and (flow.deletes or not link.known) else {}
-        return {name: value for name, value in values.items() if not merged.held(name) and not link.has(name, value)}
+        lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
+        lacking |= {name: level for name, level in levels.items() if level is not None}
+        return {name: value for name, value in lacking.items() if not merged.held(name)}
 
     def _newly_in_doubt(self, link: Link, intent: Intent, doubts: Snapshot) -> bool:
         """Whether a snapshot that came after the earlier plan disputes a field, which must be read before a write.
@@ -134,10 +141,12 @@ class TwoWay:
             for name, values in alternatives.items()
         )
 
-    def _stock_is_unexplained(self, link: Link, intent: Intent) -> bool:
-        """Whether the system's stock level is not the one that the hub gave it, as after a sale there."""
+    def _stock_is_unexplained(self, link: Link, intent: Intent, levels: Levels) -> bool:
+        """Whether a stock level without an account is not the one that the hub gave the system, as after a sale."""
         given = {name: written.stored for name, written in link.written.items()}
-        return any(given.get(name) != intent.known[name] for name in self._ledgers & intent.known.keys())
+        return any(
+            given.get(name) != intent.known[name] for name in (self._ledgers & intent.known.keys()) - levels.keys()
+        )
 
     def _item(self, record: Record, link: Link, intent: Intent) -> Item | None:
         """Also notes the write in the link."""
@@ -216,6 +225,7 @@ class TwoWay:
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or item.intent, result.status == "ok"
         self._store_link(record, link.answered(route.rules, intent, after, version, when, applied=applied))
+        self.levels.confirm(work, record, link, intent, result, after)
         if event is not None and event.ref is not None:
             link.ref = event.ref
             note_aliases(work, route, item.write.key, event)

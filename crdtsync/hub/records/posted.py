@@ -25,14 +25,15 @@ class PostedLine(Struct, array_like=True):
     # Only where records have been renamed.
     since: int = 0  # the version with which the last earlier record has left `key`
     named: str = ""  # the key in the document, if that is another
+    location: str = ""  # of a ledger that has any
 
     @property
     def was_posted(self) -> bool:
         return bool(self.amount or self.revision)
 
     def row(self) -> tuple[Any, ...]:
-        """A hub of format 1 refuses the last two fields."""
-        return astuple(self) if self.since or self.named else astuple(self)[:-2]
+        """A hub of format 1 refuses the last three fields."""
+        return astuple(self) if self.since or self.named or self.location else astuple(self)[:-3]
 
 
 class Posted(Struct, array_like=True):

@@ -55,6 +55,7 @@ class Cause(Struct):
     events: list[EventEdits] = []
     movements: list[PostedMovement] = []
     levels: dict[str, int] = {}  # of the ledgers that a person has just counted, before that
+    counts: dict[str, Source] = {}  # by ledger, where a count is from that this unit of work posts
 
     @property
     def source(self) -> Source:

@@ -31,8 +31,8 @@ class Shop:
         table[id] = Event(resource, data, time=time.time(), version=self._version, ref=id, aliases=aliases)
         self.webhooks.append(copy.deepcopy(table[id]))
 
-    def add(self, sku, stock=None, **fields):
-        self._save(self.products, "products", sku, {"id": sku, "sku": sku, "stock": stock, **fields})
+    def add(self, id, stock=None, **fields):
+        self._save(self.products, "products", id, {"id": id, "sku": id, "stock": stock, **fields})
 
     def level(self, sku, location=""):
         data = self.products[sku].data

@@ -1,0 +1,89 @@
+"""Merges a stock that has locations.  Each of those is a ledger of its own, and the stock's field is their total."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crdtsync.hub.links.edit import INITIAL, NEVER, UNKNOWN
+from crdtsync.hub.merge.candidates import Editor, candidates_of
+from crdtsync.hub.merge.ledgers import Ledgers, LevelChange, add_entries
+from crdtsync.hub.records.ledger_reads import LONG_AGO, NOBODY, is_counted, level_of
+from crdtsync.hub.records.merged import Winner
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import STORE
+
+
+class Total:
+    """One field of an entity.  `parts` are the fields of its locations."""
+
+    def __init__(self, name: str, parts: list[str], ledgers: Ledgers) -> None:
+        self._name, self._parts, self._first, self._ledgers = name, parts, parts[0], ledgers
+
+    def merge(self, work: Work, record: Record, editors: list[Editor], stored: dict[str, Any]) -> list[LevelChange]:
+        """`stored` is the record's map, which is kept up to date.  Returns what has changed the locations' levels."""
+        merged, name = record.merged, self._name
+        if name in stored and (self._first not in merged.values or stored[name] != merged.values.get(name)):
+            self._adopt_ledger(work, record, stored)
+        self._recognise_old_count(record, editors)
+        changes = self._merge_parts(work, record, editors, stored, self._parts)
+        if not any(part in merged.winners for part in self._parts):
+            opened = self._ledgers.open_total(work, record, name, stored.get(name))
+            if opened is None:
+                return changes
+            stored[opened] = level_of(work, record, opened)
+            self._merge_parts(work, record, editors, stored, [opened])
+        for part in self._parts:
+            if part not in merged.winners:
+                work.state.bucket.map(record.name).ledger(part).count(0, at=LONG_AGO)
+                merged.winners[part], merged.values[part] = Winner(NOBODY, NEVER), level_of(work, record, part)
+        self._ledgers.publish(record, name, sum(merged.values[part] for part in self._parts))
+        self._note_source(record, changes)
+        return changes
+
+    def _merge_parts(
+        self, work: Work, record: Record, editors: list[Editor], stored: dict[str, Any], parts: list[str]
+    ) -> list[LevelChange]:
+        changes = []
+        for part in parts:
+            counts = candidates_of(record.merged, editors, part)
+            changes += self._ledgers.merge(work, record, part, counts, stored.get(part, UNKNOWN))
+        return changes
+
+    def _note_source(self, record: Record, changes: list[LevelChange]) -> None:
+        """The total is from the system that last changed it, and has the time of the latest count."""
+        winners = record.merged.winners
+        latest = max((winners[part] for part in self._parts), key=lambda winner: winner.time)
+        earlier = winners.get(self._name, latest).system or STORE
+        winners[self._name] = Winner(changes[-1].source.system if changes else earlier, latest.time)
+
+    # -- a ledger that gets locations
+
+    def _adopt_ledger(self, work: Work, record: Record, stored: dict[str, Any]) -> None:
+        """Move the ledger that the field was to the first location.  So too what an offline till has posted to it."""
+        merged, target = record.merged, work.state.bucket.map(record.name)
+        old, new = target.ledger(self._name), target.ledger(self._first)
+        if not old.exists:
+            return
+        moved = None
+        while (entries := old.entries) != moved:  # a service may still be posting
+            present = {entry.get("id") for entry in new.entries} - {None}  # these may have been revised there
+            add_entries(new, [entry for entry in entries if entry.get("id") not in present])
+            moved = entries
+        level = stored.pop(self._name)
+        with work.state.bucket.batch():
+            target.remove(self._name)
+            target[self._name] = stored[self._name] = level  # a map without fields would be a deleted record
+        stored[self._first] = new.value
+        if self._name in merged.winners and self._first not in merged.winners:
+            # Undated, so that the location's first own count replaces it, even one that a backfill finds.
+            merged.winners[self._first] = Winner(merged.winners[self._name].system, NEVER)
+
+    def _recognise_old_count(self, record: Record, editors: list[Editor]) -> None:
+        """A column that has counted the ledger and now counts its first location shows no new count at first."""
+        merged = record.merged
+        if merged.time_of(self._first) != NEVER or not is_counted(record, self._first):
+            return
+        before, now = (candidates_of(merged, editors, name)[-1:] for name in (self._name, self._first))
+        if before and now and now[0].time == INITIAL and now[0].value == before[0].value:
+            merged.winners[self._first], record.merged_changed = Winner(now[0].system, before[0].time), True

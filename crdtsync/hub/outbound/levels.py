@@ -1,0 +1,110 @@
+"""Plans and confirms the stock levels of a two-way flow whose system sells by itself; see `links/account.py`."""
+
+from __future__ import annotations
+
+import math
+import time
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result
+from crdtsync.hub.links.account import Account
+from crdtsync.hub.links.edit import Snapshot
+from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.links.link import Link
+from crdtsync.hub.records.accounts import Accounts, ByField, basis_of
+from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_of
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work
+
+Levels = dict[str, int | None]  # by field, the level to write in place of the record's, or None for no write
+
+
+class LevelWrites:
+    """Only the flow's own thread uses it."""
+
+    def __init__(self, route: Route) -> None:
+        self._route, self.accounts = route, Accounts(route)
+        self.waiting: dict[str, float] = {}  # by key, since when a record has something to judge
+        self.disputed: dict[str, list[str]] = {}  # by key, the ids of a record's open conflicts
+
+    def note(self, key: str, accounts: ByField) -> None:
+        """Keep `waiting` and `disputed` up to date."""
+        self.waiting.pop(key, None)
+        self.disputed.pop(key, None)
+        for account in accounts.values():
+            if (since := account.waits_since) < self.waiting.get(key, math.inf):
+                self.waiting[key] = since
+            if account.conflict:
+                self.disputed.setdefault(key, []).append(account.conflict)
+
+    def plan(self, work: Work, record: Record, link: Link) -> Levels:
+        if not self.accounts.are_kept(work):
+            return {}
+        accounts = self.accounts.follow(work, record)
+        self.note(record.key, accounts)
+        levels: Levels = {}
+        for name, offer in self._route.offers.items() if record.merged.exists else ():
+            if (target := offer.level_in(record.merged.values)) is None:
+                continue
+            account = accounts.get(name)
+            if account is not None and account.conflict and self.has_lapsed(work, record, name, account):
+                self.waiting[record.key] = 0
+            if target <= 0 and not any(is_counted(record, each) for each in offer.ledgers):
+                levels[name] = None  # that nobody has counted a location does not show that it is empty
+            elif account is not None and link.intent is None:
+                levels[name] = None if target == account.expected else self._level(work, record, link, name, account)
+        return levels
+
+    def has_lapsed(self, work: Work, record: Record, name: str, account: Account) -> bool:
+        """Whether a disputed difference has gone, or a count has superseded it."""
+        counted = counted_at(work, record, self._route.offers[name].ledgers)
+        return not account.disputed or account.verdict is None or account.verdict.at <= counted
+
+    def _level(self, work: Work, record: Record, link: Link, name: str, account: Account) -> int | None:
+        """It asks the ledgers, since the merged record may lack an order that the account has."""
+        offer, written = self._route.offers[name], link.written.get(name)
+        target = offer.level(sum(level_of(work, record, each) for each in offer.ledgers))
+        if written is not None and written.value == target != written.stored == account.level:
+            return None  # the system has made another level of this one, and would do so again
+        counted = counted_at(work, record, offer.ledgers) if account.unexplained else 0
+        level = account.level_to_write(target, offer.least, counted)
+        return None if level == account.level else level
+
+    def confirm(
+        self, work: Work, record: Record, link: Link, intent: Intent, result: Result, after: Snapshot | None
+    ) -> None:
+        """Call it once the link has the answer.  `after` is the record as the answer has it."""
+        if not self.accounts.are_kept(work) or link.intent is not None:
+            return
+        accounts, now = self.accounts.of(work, record), time.time()
+        for name in self._route.offers.keys() & intent.values.keys():
+            sent, known, found = intent.values[name], intent.known.get(name), (after or {}).get(name)
+            if name in accounts and type(known) is int and not intent.creates:
+                _note_write(accounts[name], intent, result, sent - known, None if found is None else found - known, now)
+                accounts[name].basis = basis_of(record, link, name)
+            elif result.status == "ok" and not intent.failed and found == sent:
+                accounts[name] = Account(sent, basis_of(record, link, name), math.floor(link.synced), 0)
+            self.accounts.save(work, record)
+        self.note(record.key, self.accounts.follow(work, record))
+
+
+def _note_write(account: Account, intent: Intent, result: Result, change: int, found: int | None, now: float) -> None:
+    """`change` is what the write was to add to the level, and `found` what the level has gained by the answer.
+
+    Where it cannot be known whether the write has taken effect, assume what leaves the shop with less.
+    """
+    if result.status == "ok":
+        account.expected += change
+        if intent.failed:  # a sale may have restored the level that the repeat has compared
+            account.doubt(change, now)
+        if found not in (None, change):
+            account.doubt((found or 0) - change, now)
+        return
+    if not found or not (intent.failed or len(intent.values) > 1):
+        if intent.failed:
+            account.doubt(change, now)
+    elif found == change or (intent.failed and change > 0):
+        account.expected += change
+        account.doubt(-change, now)
+    else:
+        account.doubt(change, now)
