@@ -113,6 +113,8 @@ class MovementReader:
             if posted is None and goal.returns:
                 found = self._with_returns(work, line, goal, arrival.time)
             else:
+                if posted is not None and goal.amount and not line.was_posted:  # it takes effect only now
+                    line = replace(line, time=arrival.time)
                 found = self._revisions(work, line, goal.amount, arrival.time)
             lines[place] = found[-1].line if found else line
             revisions += found

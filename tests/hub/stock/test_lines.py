@@ -107,6 +107,14 @@ def test_a_count_between_a_sale_and_its_return_supersedes_only_the_sale(books):
     assert books.levels("A") == [14]
 
 
+def test_a_line_that_begins_to_take_stock_after_a_count_is_booked(books):
+    ordered = time.time() - 1000
+    books.order(at=ordered, sku="A", units=0)
+    books.product("1", "A", 10)
+    books.order(at=ordered, sku="A", units=2)
+    assert books.levels("A") == [8]
+
+
 def test_a_return_counts_although_its_sale_is_older_than_the_retention(books):
     books.product("1", "A", 10)
     books.order(at=time.time() - 40 * 86_400, sku="A", units=0, returns=[{"amount": 3, "at": time.time()}])
