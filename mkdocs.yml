@@ -52,6 +52,7 @@ nav:
       - guide/hub-databases.md
       - guide/hub-transactions.md
       - guide/hub-ids.md
+      - guide/hub-stock.md
       - guide/hub-orders.md
       - guide/hub-operations.md
       - guide/hub-verification.md
