@@ -17,8 +17,6 @@ CHANGED_PRODUCTS = search("products", "id updatedAt", "sortKey: UPDATED_AT", PRO
 DELETIONS = search("events", "createdAt ... on BasicEvent { subjectId }", "sortKey: CREATED_AT")
 VARIANT_COUNT = "{ productVariantsCount { count } }"
 VARIANT_COUNTS = Lookup("Product", "variantsCount { count }")
-BY_HANDLE = """query($handle: String) {
-    productByIdentifier(identifier: {handle: $handle}) { variants(first: 1) { nodes { id sku } } } }"""
 DEFINITION = """query($owner: MetafieldOwnerType!, $namespace: String, $key: String) {
     metafieldDefinitions(first: 1, ownerType: $owner, namespace: $namespace, key: $key) { nodes { type { name } } } }"""
 START_BULK = """mutation($query: String!) {

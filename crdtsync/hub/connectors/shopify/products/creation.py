@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from crdtsync.hub.connectors.shopify import queries
-from crdtsync.hub.connectors.shopify.api import Node
+from crdtsync.hub.connectors.shopify.api import Api, Node, chunks
 from crdtsync.hub.connectors.shopify.mutations import Call, Mutation
 from crdtsync.hub.connectors.shopify.products.items import Item, checked, flat, is_stock, product_input, variant_input
 from crdtsync.hub.connectors.shopify.products.stock import StockWriter
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import gid, variant_from_node
+
+HANDLES_PER_REQUEST = 25
 
 
 def product_set(variant: str) -> Mutation:
@@ -21,8 +22,7 @@ def product_set(variant: str) -> Mutation:
 
 def create(reader: Reader, stock: StockWriter, items: Sequence[Item], tracked: Sequence[str]) -> list[Item]:
     """Returns the items that it has created.  `tracked`: the levels that Shopify is to track, even without a value."""
-    calls: list[Call[Item]] = []
-    handles = set()
+    wanted = []
     for item in items:
         try:
             values = checked({name: value for name, value in flat(item.write.data).items() if value is not None})
@@ -33,16 +33,20 @@ def create(reader: Reader, stock: StockWriter, items: Sequence[Item], tracked: S
             reason = f"Shopify has no SKU {item.sku!r}, and a new product needs a title."
             item.fail("rejected", f"{reason} Map one, or set creates = false.")
             continue
-        # The search lags, so it may miss a product whose creation went unanswered.  The look-up by handle does not.
         handle = re.sub(r"[^a-z0-9]+", "-", f"{values['title'][:100]} {item.sku[:100]}".lower()).strip("-")
-        taken = reader.api.query(queries.BY_HANDLE, handle=handle)["productByIdentifier"] if handle else None
-        first = taken["variants"]["nodes"][0] if taken else {}
+        wanted.append((item, values, handle))
+    # The search lags, so it may miss a product whose creation went unanswered.  The look-up by handle does not.
+    taken = _first_variants(reader.api, [handle for _, _, handle in wanted if handle])
+    calls: list[Call[Item]] = []
+    handles = set(taken)
+    for item, values, handle in wanted:
+        first = taken.get(handle, {})
         if first.get("sku") == item.sku and (event := reader.variants([first["id"]])[0]):
             item.found(event)
             continue
         levels = {stock.location_of(name): values.get(name, 0) for name in (*tracked, *filter(is_stock, values))}
         product = _product(item.sku, values, levels)
-        if handle and not taken and handle not in handles:
+        if handle and handle not in handles:
             handles.add(product.setdefault("handle", handle))
         calls.append(([item], {"input": product}))
     if not calls:
@@ -53,6 +57,21 @@ def create(reader: Reader, stock: StockWriter, items: Sequence[Item], tracked: S
         item.stored = {name: item.before[name] for name in flat(item.write.data) if name in item.before}
         created.append(item)
     return created
+
+
+def _first_variants(api: Api, handles: Sequence[str]) -> dict[str, Node]:
+    """By handle, the first variant of each product that has one of these."""
+    found = {}
+    for part in chunks(handles, HANDLES_PER_REQUEST):
+        variables = {f"h{index}": handle for index, handle in enumerate(part)}
+        declared = ", ".join(f"${name}: String" for name in variables)
+        fields = "{ variants(first: 1) { nodes { id sku } } }"
+        lookups = " ".join(
+            f"{name}: productByIdentifier(identifier: {{handle: ${name}}}) {fields}" for name in variables
+        )
+        data = api.query(f"query({declared}) {{ {lookups} }}", **variables)
+        found |= {handle: data[name]["variants"]["nodes"][0] for name, handle in variables.items() if data[name]}
+    return found
 
 
 def _product(sku: str, values: Node, levels: dict[str, int]) -> Node:
