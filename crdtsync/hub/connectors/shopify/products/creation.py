@@ -61,7 +61,7 @@ def create(reader: Reader, stock: StockWriter, items: Sequence[Item], tracked: S
 
 def _first_variants(api: Api, handles: Sequence[str]) -> dict[str, Node]:
     """By handle, the first variant of each product that has one of these."""
-    found = {}
+    found: dict[str, Node] = {}
     for part in chunks(handles, HANDLES_PER_REQUEST):
         variables = {f"h{index}": handle for index, handle in enumerate(part)}
         declared = ", ".join(f"${name}: String" for name in variables)
