@@ -39,7 +39,7 @@ def is_database(config: HubConfig, system: str) -> bool:
 def holds_rows(config: HubConfig, flow: Flow) -> bool:
     """Whether a flow is about a table with a row for each record.  A history or an outbox is not."""
     is_log = flow.deliver == "changes" or getattr(flow.options, "mode", "") in ("history", "outbox")
-    return is_database(config, flow.system) and not (is_log or flow.movements)
+    return is_database(config, flow.system) and not (is_log or flow.movements or flow.each)
 
 
 def match_fields(entity: Entity) -> list[str]:
@@ -86,7 +86,7 @@ def problems(config: HubConfig) -> Findings:
         yield from _foreign_keys(config, entity)
         yield from _match(config, entity)
     for index, flow in enumerate(config.flows):
-        if is_database(config, flow.system):
+        if is_database(config, flow.system) and not flow.each:
             yield from ((("flows", index, key), message) for key, message in _flow(config, flow))
 
 

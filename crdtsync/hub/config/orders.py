@@ -134,8 +134,9 @@ def _lines(config: HubConfig, flow: Flow) -> Mistakes:
             f"{lines.name} needs the fields `quantity`, and `line_id` or `sku`. Name its columns so in `map`.",
         )
     elements = [each.entity for each in config.flows_of(flow.system) if each.each == "order.lines"]
-    if names is not None and "line_id" in names and elements and "line_id" not in lines.foreign_keys:
-        yield "lines", f'Add line_id = "{elements[0]}" to `foreign_keys` of {lines.name}, so that it is translated.'
+    if elements and "line_id" not in lines.foreign_keys and (names is None or "line_id" in names):
+        advice = f'Add line_id = "{elements[0]}" to `foreign_keys` of {lines.name}, or list its fields without it.'
+        yield "lines", f"A `line_id` would reach the shop as it is, and name another line. {advice}"
     sources = shops.sources_of(config, flow)
     if (
         len({frozenset(each.system for each in sources if each.entity == name) for name in (flow.entity, lines.name)})

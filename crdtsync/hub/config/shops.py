@@ -93,6 +93,15 @@ def customer_entities(config: HubConfig) -> set[str]:
     return {flow.entity for flow in config.flows if has_shop_ids(config, flow) and is_about_customers(flow)}
 
 
+def paired_entities(config: HubConfig) -> set[str]:
+    """Those whose tables need pairs even if they are only read.
+
+    A new row may be a shop's customer.  Or it is a shipment with the id of one that a restore has lost.
+    """
+    actions = [flow for flow in config.flows if is_action(config, flow)]
+    return customer_entities(config) | {name for flow in actions for name in (flow.entity, flow.lines) if name}
+
+
 def line_reference(config: HubConfig, flow: Flow) -> str:
     """The field, or column of the key, by which a shipment's lines refer to it.  Empty unless there is just one."""
     references = config.entities[flow.lines].foreign_keys if flow.lines in config.entities else {}

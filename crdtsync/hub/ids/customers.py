@@ -49,7 +49,7 @@ class CustomerTable:
                 holder = people.holder(mark) if self._is_unmet(id, key) else None
                 if holder is not None and not event.own and pairs.table is not None:
                     twins.setdefault(id, (holder, mark))
-                elif id not in twins and (people.person(key) is not None or not event.own):
+                elif id not in twins and (people.person(key) is not None or (mark and not event.own)):
                     people.note(key, self._system, mark)
         if twins:
             with locked():

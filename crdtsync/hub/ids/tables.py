@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 from crdtsync.hub import state
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import IdColumns, id_columns
-from crdtsync.hub.config.shops import customer_entities
+from crdtsync.hub.config.shops import paired_entities
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.ids import matching, origins
@@ -68,7 +68,7 @@ class Tables:
         was_set_up = self._store.rows.get(noted)
         if not self._is_set_up(pairs):
             has_old_rows = self._system in origin.shared or self._config.entities[flow.entity].match
-            needs_pairs = table.is_written or flow.entity in customer_entities(self._config)
+            needs_pairs = table.is_written or flow.entity in paired_entities(self._config)
             if not (needs_pairs or was_set_up or (has_old_rows and not spelling.is_plain)):
                 return Pairs(self.db, None, flow, table.id, spelling)
             if was_set_up and pairs.highest_row() is not None:

@@ -80,7 +80,8 @@ class Customers:
                 self._people.note_buyer(key, self._shop, who.mark, who.id if self._owns_account(key, who) else "")
         record = work.record(self._route.flow.entity, key)
         if not record.merged.version:
-            return replace(arrival, origin=replace(arrival.origin, baseline=True))
+            is_unmerged = work.link(record, self._route.link_prefix).exists
+            return None if is_unmerged else replace(arrival, origin=replace(arrival.origin, baseline=True))
         if record.merged.exists or record.merged.erased or not is_new:
             return None
         record.links[self._route.link_prefix] = Link()  # so that all of the snapshot is an edit

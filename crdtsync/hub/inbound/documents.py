@@ -18,10 +18,11 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.edits.stage import Reader, find_edits
 from crdtsync.hub.inbound.customers import Customers
+from crdtsync.hub.links.edit import Version
 from crdtsync.hub.mapping.elements import ElementMapper
 from crdtsync.hub.mapping.shop_ids import CustomerMapper
 from crdtsync.hub.mapping.stage import FlowMapping
-from crdtsync.hub.pages import Arrival, Finding, Invalid, Outcome, Reading
+from crdtsync.hub.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.records.lists import Document, Listed, decode_document, digest_of, document_row
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
@@ -80,26 +81,18 @@ class Documents:
         if arrival.event.error:
             return [Finding(arrival, first, "quarantined", [], Invalid(arrival.event.error))]
         try:
-            readings, rows, otherwise = kind.read(work, arrival)
+            findings = kind.find(work, arrival, self._readers)
         except _Refused as refusal:
             return [Finding(arrival, refusal.flow, "quarantined", [], refusal.error)]
         except Invalid as error:
             return [Finding(arrival, first, "quarantined", [], error)]
-        findings = find_edits(readings, self._readers, work)
-        work.late |= rows
         for finding in findings:
             finding.arrival = arrival
-        return findings or [Finding(arrival, first, otherwise, [])]
+        return findings or [Finding(arrival, first, "unchanged", [])]
 
 
 def _is_for(arrival: Arrival, flows: Sequence[Flow]) -> bool:
     return not arrival.origin.flow or any(flow.name == arrival.origin.flow for flow in flows)
-
-
-class _Read(NamedTuple):
-    readings: list[Reading]
-    rows: dict[str, Any]  # to store once those are applied
-    outcome: Outcome  # if there are none
 
 
 class _Accounts:
@@ -109,12 +102,13 @@ class _Accounts:
         self.flows, self._mapping = [route.flow], FlowMapping(mapper)
         self._customers = Customers(route, mapper, reads_accounts=True)
 
-    def read(self, work: Work, arrival: Arrival) -> _Read:
+    def find(self, work: Work, arrival: Arrival, readers: Mapping[str, Reader]) -> list[Finding]:
+        """Raises Invalid."""
         if not self._customers.meet_account(work, arrival):
-            return _Read([], {}, "unchanged")
+            return []
         # An alias that has another key now would be taken for a rename.
         event = dataclasses.replace(arrival.event, aliases=())
-        return _Read([self._mapping.read(replace(arrival, event=event))], {}, "unchanged")
+        return find_edits([self._mapping.read(replace(arrival, event=event))], readers, work)
 
 
 class _Kind:
@@ -137,38 +131,38 @@ class _Kind:
         # The events of other systems may each have only some fields, so a late one still has news for its own record.
         self._is_whole = connector_class(config.systems[self.flows[0].system].type).coarse_versions
 
-    def read(self, work: Work, arrival: Arrival) -> _Read:
+    def find(self, work: Work, arrival: Arrival, readers: Mapping[str, Reader]) -> list[Finding]:
         """Raises Invalid and _Refused."""
         event, headers = arrival.event, self._read_headers(arrival)
         row = document_row(self.flows[0], self._identify(arrival, headers))
         stored = work.get(row) if row in work.late else work.cached(row, decode_document)
         document = replace(stored, lists=dict(stored.lists)) if stored else Document()
-        is_new = not document.lists and not arrival.origin.baseline
         is_present = document.advance(arrival) or event.erase
         if not is_present and (self._is_whole or event.deleted):
-            return _Read([], {}, "unchanged")
+            return []
         dated = replace(arrival, version=document.own_version, time=document.time) if is_present else arrival
-        is_gone = event.deleted or event.erase
-        is_left_out = bool(headers) and not is_gone and (headers[0].values is None or self._is_erased(work, headers[0]))
         readings: list[Reading] = []
-        if is_gone:
-            is_deleted = event.erase or self.flows[0].deletes
-            for mapper in self._lists if is_deleted else ():
-                readings += self._changes(document, dated, mapper.flow, _Records({}, True), arrival.version)
-        elif not is_left_out:
-            lists = [(mapper.flow, _records(mapper, event.data)) for mapper in self._lists]
+        known: list[Finding] = []
+        if event.deleted or event.erase:
+            for mapper in self._lists if event.erase or self.flows[0].deletes else ():
+                readings += _changes(document, dated, mapper.flow, _Records({}, True), arrival.version)
+        elif not headers or self._is_taken(work, headers[0]):
+            for flow, records in [(mapper.flow, _records(mapper, event.data)) for mapper in self._lists]:
+                if is_present or arrival.version > document.lists.get(flow.entity, Listed()).version:
+                    readings += _changes(document, dated, flow, records, arrival.version)
             if self._buyers:
-                readings += self._read_buyers(work, dated, is_new)
-                headers = self._read_headers(arrival)  # now that its customer has a record
-            for flow, records in lists:
-                listed = document.lists.get(flow.entity)
-                if is_present or listed is None or arrival.version > listed.version:
-                    readings += self._changes(document, dated, flow, records, arrival.version)
-            document.lists.setdefault("", Listed())
-        for header in headers:
-            header.arrival = dated if self._is_whole else arrival
-        rows = {} if document == stored else {row: document}
-        return _Read([*headers, *readings], rows, "unchanged")
+                buyers, known = self._read_buyers(work, dated, is_new=not document.was_taken)
+                readings, headers = buyers + readings, self._read_headers(arrival)  # now with its customer's key
+            document.was_taken = True
+        for header in headers if self._is_whole else ():
+            header.arrival = dated
+        findings = find_edits(readings := headers + readings, readers, work)
+        for reading, finding in zip(readings, findings, strict=True):
+            if finding.outcome == "quarantined":
+                document.doubt(reading.flow.entity, reading.key or "")
+        if document != stored:
+            work.late[row] = document
+        return findings + known
 
     def _read_headers(self, arrival: Arrival) -> list[Reading]:
         headers = [mapping.read(arrival) for mapping in self._headers]
@@ -186,41 +180,46 @@ class _Kind:
             raise Invalid(f"The document has no id: `{path}` is missing or empty.")
         return str(id)
 
-    def _is_erased(self, work: Work, header: Reading) -> bool:
-        return work.record(header.flow.entity, header.key or "").merged.erased
+    def _is_taken(self, work: Work, header: Reading) -> bool:
+        return header.values is not None and not work.record(header.flow.entity, header.key or "").merged.erased
 
-    def _read_buyers(self, work: Work, arrival: Arrival, is_new: bool) -> list[Reading]:
-        readings = []
+    def _read_buyers(self, work: Work, arrival: Arrival, *, is_new: bool) -> tuple[list[Reading], list[Finding]]:
+        """Of the customers to create, and of the others.  An erasure finds a person's events by their findings."""
+        readings, known = [], []
         for mapper, customers in self._buyers:
+            flow = mapper.flow
             try:
                 for data in filter(mapper.matches, mapper.elements(arrival.event.data).found):
-                    values = mapper.read(data)
-                    if values is not None and (met := customers.meet_buyer(work, arrival, data, is_new=is_new)):
-                        readings.append(_reading(met, mapper.flow, mapper.key(data) or "", values))
+                    if (values := mapper.read(data)) is None:
+                        continue
+                    met, key = customers.meet_buyer(work, arrival, data, is_new=is_new), mapper.key(data)
+                    if key is not None and met is not None:
+                        readings.append(_reading(met, flow, key, values))
+                    elif key is not None:
+                        known.append(Finding(arrival, flow, "unchanged", [f"{flow.entity}:{key}"]))
             except Invalid as error:
-                raise _Refused(mapper.flow, error) from None
-        return readings
+                raise _Refused(flow, error) from None
+        return readings, known
 
-    def _changes(
-        self, document: Document, arrival: Arrival, flow: Flow, records: _Records, version: Any
-    ) -> list[Reading]:
-        """The records that differ from the last state, and the deletions of those that it has lost."""
-        listed, origin = document.lists.get(flow.entity) or Listed(), arrival.origin
-        if not (records.values or records.is_complete):
-            return []
-        is_repair = origin.baseline or origin.attempts
-        digests = {key: digest_of(values) for key, values in records.values.items()}
-        readings = [
-            _reading(arrival, flow, key, values)
-            for key, values in records.values.items()
-            if is_repair or digests[key] != listed.digests.get(key)
-        ]
-        if records.is_complete:
-            readings += [_reading(arrival, flow, key, None) for key in listed.digests if key not in digests]
-        # An erasure needs the keys of all records that may still exist.
-        kept = {} if records.is_complete and flow.deletes else dict.fromkeys(listed.digests, "")
-        document.lists[flow.entity] = Listed(version, kept | digests)
-        return readings
+
+def _changes(document: Document, arrival: Arrival, flow: Flow, records: _Records, version: Version) -> list[Reading]:
+    """The records that differ from the document's last state, and the deletions of those that it has lost."""
+    listed, origin = document.lists.get(flow.entity) or Listed(), arrival.origin
+    if not (records.values or records.is_complete):
+        return []
+    is_repair = origin.baseline or origin.attempts
+    digests = {key: digest_of(values) for key, values in records.values.items()}
+    readings = [
+        _reading(arrival, flow, key, values)
+        for key, values in records.values.items()
+        if is_repair or digests[key] != listed.digests.get(key)
+    ]
+    if records.is_complete:
+        readings += [_reading(arrival, flow, key, None) for key in listed.digests if key not in digests]
+    # An erasure needs the keys of all records that may still exist.
+    kept = {} if records.is_complete and flow.deletes else dict.fromkeys(listed.digests, "")
+    document.lists[flow.entity] = Listed(version, kept | digests)
+    return readings
 
 
 def _records(mapper: ElementMapper, data: dict[str, Any]) -> _Records:

@@ -28,4 +28,4 @@ class ShipmentLines:
                 earlier = change.old if isinstance(change, Change) else None
                 due |= {shipment, index.shipment_of(record.key, earlier or {})}
             if keys := sorted(filter(None, due)):
-                queues.put(work.state, queues.outbox(flow.name), {"keys": keys, "lines": True}, len(keys))
+                queues.put(work.state, queues.outbox(flow.name), {"keys": keys}, len(keys))

@@ -7,7 +7,7 @@ All flows that read a document take the same states of it, or a line could be of
 | with a higher version                                         | taken                               |
 | with a lower version                                          | late                                |
 | with the same version, and just read from the system          | taken                               |
-| with the same version, after such a read, or for a second time | late                                |
+| with the same version, after such a read or for a second time | late                                |
 | with the same version otherwise                               | taken, as the later one to arrive   |
 """
 
@@ -44,6 +44,7 @@ class Document(Struct, array_like=True):
     own_version: Version = -math.inf
     time: Time = 0
     lists: dict[str, Listed] = {}  # by entity
+    was_taken: bool = False  # some state of it was neither a draft nor left out by `where`
 
     def advance(self, arrival: Arrival) -> bool:
         """Take a state unless it is late.  Returns whether it is the present one now."""
@@ -61,6 +62,11 @@ class Document(Struct, array_like=True):
         self.own_version = max(arrival.version, math.nextafter(self.own_version, math.inf))
         self.time = max(arrival.time, self.time + TIME_STEP)
         return True
+
+    def doubt(self, entity: str, key: str) -> None:
+        """An element was refused, so the next state has to bring it even if it is the same."""
+        if (listed := self.lists.get(entity)) is not None and key in listed.digests:
+            self.lists[entity] = Listed(listed.version, listed.digests | {key: ""})
 
 
 decode_document = codec.decoder(Document)

@@ -43,11 +43,11 @@ class ActionDelivery(Delivery):
         super()._follow(backlog, requests)
 
     def _serve(self, requests: queues.Reader) -> None:
-        """Some requests only say that a shipment's lines have changed."""
+        """Only the replay of a dead letter sends what the planner has held back."""
         entries = requests.take(0, self._flow.batch_size)
         self._serving = bool(entries)
         for force in (False, True):
-            keys = [key for _, entry in entries if ("lines" not in entry) == force for key in entry["keys"]]
+            keys = [key for _, entry in entries if ("replay" in entry) == force for key in entry["keys"]]
             self._deliver(list(dict.fromkeys(keys)), force=force)
         requests.done(entries)
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.hub import state
+from crdtsync.hub import expressions, state
 from crdtsync.hub.config import shops
+from crdtsync.hub.config.ids import path_of
+from crdtsync.hub.inbound.quarantine import letter_prefix
+from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.shop_ids import shop_id
 from crdtsync.hub.pages import Invalid, chunks
 from crdtsync.hub.pipeline import Pipeline
@@ -21,6 +24,9 @@ class Lines:
         config = pipeline.config
         self._store, self._flow, self._index = pipeline.state, flow, LineIndex(config, flow)
         self._prefix, self._fields = state.merged_prefix(flow.lines), pipeline.mergers[flow.lines].fields
+        name, sources = shops.line_reference(config, flow), shops.sources_of(config, flow)
+        paths = [(source, path_of(config, source, name)) for source in sources if source.entity == flow.lines]
+        self._sources = [(source, expressions.getter(path)) for source, path in paths if path]
         ordered = config.entities[flow.lines].foreign_keys.get("line_id", "")
         self._is_local = bool(shops.numbering_flows(config, flow.system, ordered))
 
@@ -40,8 +46,26 @@ class Lines:
         keys = self._index.keys(self._store, shipment)
         return dict(zip(keys, map(read_published, self._store.rows.packed(self._prefix, keys)), strict=True))
 
-    def shaped(self, shipment: str, records: dict[str, Published]) -> list[dict[str, Any]]:
-        """Without those that the shop's order never had, such as a gift that the ERP added.  Raises Invalid."""
+    def quarantined(self) -> dict[str, str]:
+        """By shipment, the id of the dead letter of a line that the hub has refused, and has not taken since."""
+        found = {}
+        for source, reference in self._sources:
+            for _, letter in self._store.rows.items(state.DEAD_LETTERS + letter_prefix(source.system)):
+                if letter["flow"] != source.name or not queues.is_kept(self._store, letter["payload"]):
+                    continue
+                (row,) = self._store.rows.packed(self._prefix, [letter["key"]])
+                if read_published(row).version / 1e6 < letter["time"]:
+                    events = queues.unseal_events(self._store, letter["payload"], self._fields.cipher)
+                    found |= {str(reference(event.data)): letter["id"] for event in events}
+        return found
+
+    def shaped(self, shipment: str, records: dict[str, Published], letter: str) -> list[dict[str, Any]]:
+        """Without those that the shop's order never had, such as a gift that the ERP added.  Raises Invalid.
+
+        `letter` is from `quarantined`.
+        """
+        if letter:
+            raise Invalid(f"A line is in quarantine as dead letter {letter}. Correct it, and the shipment is sent.")
         rows = [
             self._index.fields(key, self._fields.unseal(record.values))
             for key, record in records.items()

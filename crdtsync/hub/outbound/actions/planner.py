@@ -3,7 +3,7 @@
 | a record                                               | is                                            |
 |--------------------------------------------------------|-----------------------------------------------|
 | whose cause is from before the flow began              | never sent, whatever happens to it later      |
-| whose cause is an edit in a shop                       | not sent, since it has happened there already |
+| that only edits in a shop have caused                  | not sent, since it has happened there already |
 | whose cause is an undo, or a later backfill or repair  | a dead letter, which a replay sends           |
 | that was sent as it is                                 | not sent again, even on request               |
 | that is deleted, or stops matching                     | left as it is in the shop                     |
@@ -53,7 +53,8 @@ class ActionPlanner(OneWay):
     def _cause(self, record: Merged) -> Winner:
         names = record.winners if self._conditions is None else [*self._conditions, EXISTS]
         winners = [record.winners[name] for name in names if name in record.winners]
-        return max(winners, key=lambda winner: winner.time, default=Winner("", NEVER))
+        others = [winner for winner in winners if winner.system not in self._shops]
+        return max(others or winners, key=lambda winner: winner.time, default=Winner("", NEVER))
 
     def _matches(self, record: Merged) -> bool:
         """Raises Invalid and ValueError."""
@@ -86,12 +87,13 @@ class ActionPlanner(OneWay):
     def plan(
         self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None, read: RowSource | None = None
     ) -> Plan:
-        """`force` is a person's request.  Raises Unfinished."""
+        """`force` is the replay of a dead letter.  Raises Unfinished."""
         pipeline, flow, work = self._pipeline, self._flow, Work(self._pipeline.state)
         with pipeline.lock:
             rows = self._rows.packed(state.merged_prefix(flow.entity), keys)
             records = dict(zip(keys, map(read_merged, rows), strict=True))
             lines = {key: self.lines.records(key) for key in keys} if self.lines else {}
+            quarantined = self.lines.quarantined() if self.lines else {}
             spans = pipeline.boundaries.open_spans(filter(None, (flow.entity, flow.lines)))
         versions = [record.version for record in records.values()]
         versions += [line.version for some in lines.values() for line in some.values()]
@@ -106,7 +108,7 @@ class ActionPlanner(OneWay):
             try:
                 item = self._action(work, key, record, force)
                 if item is not None and self.lines is not None and not item.error:
-                    item.write.data["lines"] = self.lines.shaped(key, lines[key])
+                    item.write.data["lines"] = self.lines.shaped(key, lines[key], quarantined.get(key, ""))
             except (Invalid, ValueError) as error:
                 write = Write(key, {}, {}, {}, correlation=record.correlation)
                 item = Item(write, self._mapper.select(record.values), error=str(error))

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from crdtsync.hub import state
 from crdtsync.hub.outbound.delivery import LINGER, Interrupted
 from crdtsync.hub.outbound.ordered import first_copy
+from crdtsync.hub.outbound.ordered.documents import WholeDocuments
 from crdtsync.hub.outbound.ordered.finder import Dues, Finder
 from crdtsync.hub.outbound.ordered.member import Due, Member
 from crdtsync.hub.outbound.ordered.pieces import Piece, pieces_of
@@ -32,6 +33,7 @@ class Group:
         self._pipeline, self._worker, self._system = pipeline, worker, system
         self._tiers, self._every = {member.flow.tier for member in members}, members[0].flow.every
         self._finder, self._retries = Finder(pipeline), Retries()
+        self._documents = WholeDocuments(pipeline)
         self._tables: Tables | None = None
         self._tables_read_at = self._next_batch = 0.0
         self._opened: set[Member] = set()
@@ -93,6 +95,7 @@ class Group:
         resting = held | paused
         self.active = [member for member in candidates if member not in resting]
         held |= self._waiting_for_parents(resting)
+        held |= self._waiting_for_their_documents(held - paused)
         self.active = [member for member in self.active if member not in held]
         for member in self._opened.difference(self.active):
             member.close()
@@ -119,11 +122,32 @@ class Group:
         before, self._awaited = self._awaited, {}
         for member in self.active if uncopied else ():
             flow = member.flow.name
-            if flow in uncopied and (awaited := first_copy.awaited_by(flow, self._read_tables(), uncopied, ready)):
+            others = {name for name, other in uncopied.items() if not self._is_part_of(member, other)}
+            if flow in uncopied and (awaited := first_copy.awaited_by(flow, self._read_tables(), others, ready)):
                 self._awaited[member] = awaited
                 if member not in before:
                     log.info("%s waits for the first copy of %s, whose table it refers to", flow, awaited)
         return set(self._awaited)
+
+    def _is_part_of(self, member: Member, whole: Member) -> bool:
+        """Whether its records are elements of the other's documents, so that their first copies go together."""
+        return member.flow.entity in self._documents.parts_of(whole.flow.entity)
+
+    def _waiting_for_their_documents(self, held: set[Member]) -> set[Member]:
+        """An order's first copy waits with that of its lines, and the other way round."""
+        uncopied = [member for member in self._system if not member.first_copy.is_done]
+        wholes = {
+            whole
+            for whole in uncopied
+            for part in held
+            if whole is part or (self._is_part_of(part, whole) and not self._waits_on(part, whole))
+        }
+        parts = {part for part in uncopied if any(self._is_part_of(part, whole) for whole in wholes)}
+        return (wholes | parts).intersection(self.active)
+
+    def _waits_on(self, member: Member, other: Member) -> bool:
+        """Whether the first copy that it waits for waits for the other's in turn."""
+        return member in self._awaited and other.flow.name in self._read_tables()[self._awaited[member]].ancestors
 
     def _read_tables(self) -> Tables:
         if self._tables is None:
@@ -160,7 +184,7 @@ class Group:
     def _transaction(self, dues: Dues, attempts: Mapping[str, Counter[str]] | None = None) -> Transaction:
         counted = attempts or defaultdict(Counter)
         parts = [Part(member, due.rewinder, counted[member.flow.name]) for member, due in dues.items()]
-        return Transaction(self._read_tables(), parts, self._system)
+        return Transaction(self._read_tables(), parts, self._system, self._documents)
 
     def _begin(self, dues: Dues, piece: Piece) -> Transaction:
         """Read the records while the lock still holds them as they were when they were found due."""

@@ -19,6 +19,7 @@ from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavai
 from crdtsync.hub.outbound.one_way import RowSource
 from crdtsync.hub.outbound.ordered import detours
 from crdtsync.hub.outbound.ordered.cascades import Cascades
+from crdtsync.hub.outbound.ordered.documents import WholeDocuments
 from crdtsync.hub.outbound.ordered.member import Member
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.tables import Tables
@@ -65,9 +66,11 @@ class Part:
 
 
 class Transaction:
-    def __init__(self, tables: Tables, parts: Iterable[Part], system: Sequence[Member]) -> None:
+    def __init__(
+        self, tables: Tables, parts: Iterable[Part], system: Sequence[Member], documents: WholeDocuments
+    ) -> None:
         """There is a part for each flow that may be written now.  `system` has all flows into the database."""
-        self._tables, self._cascades = tables, Cascades(tables, system)
+        self._tables, self._cascades, self._documents = tables, Cascades(tables, system), documents
         by_flow = {part.member.flow.name: part for part in parts}
         self.parts = {flow: by_flow[flow] for flow in tables.order if flow in by_flow}
         self._written = 0  # items
@@ -111,6 +114,26 @@ class Transaction:
                 added[flow] += parents[flow]
                 room -= len(keys)
             children = parents
+        for flow, items in self._add_elements(added).items():
+            added[flow] += items
+        return added
+
+    def _add_elements(self, wholes: Items) -> Items:
+        """Plan the lines of the orders that these may create.  Returns the new items."""
+        added: dict[str, list[Item]] = defaultdict(list)
+        for flow, items in wholes.items():
+            whole = self.parts[flow].member
+            entities = self._documents.parts_of(whole.flow.entity)
+            parts = [part for part in self.parts.values() if part.member.flow.entity in entities]
+            if all(each.cursor is not None and each.first_copy.is_done for each in (whole, *(p.member for p in parts))):
+                continue  # a window has them whole
+            created = [item.write.key for item in items if item.intent is None or item.intent.creates] if parts else []
+            elements = self._documents.elements(whole.flow.entity, created)
+            for part in parts:
+                rows = part.rewinder.rows_of_parents if part.rewinder else None
+                added[part.member.flow.name] += self._plan(
+                    part, elements.get(part.member.flow.entity, []), rows, force=False
+                )
         return added
 
     def _parent_keys(self, children: Items, is_wanted: Callable[[Member], bool]) -> dict[str, set[str]]:
@@ -137,6 +160,7 @@ class Transaction:
     def write(self, connector: Callable[[], Connector]) -> None:
         """Give each item its result.  Raises Unavailable."""
         try:
+            self._add_elements(self._items())
             self._add_parents(self._items(), lambda member: not member.first_copy.is_done)
             with ExitStack() as spans:
                 for part in self.parts.values():

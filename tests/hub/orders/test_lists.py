@@ -1,0 +1,132 @@
+"""`each`, on the documents of a system in memory."""
+
+import itertools
+
+import pytest
+
+import crdtsync
+import crdtsync.hub
+from crdtsync.hub.connector import Event
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.operations import verify
+from crdtsync.hub.pages import Origin
+from crdtsync.hub.pipeline import Pipeline
+from tests.hub import fakes
+from tests.hub.helpers import flow, ready, settle, system
+from tests.hub.orders.cycle import LIST_FLOW, letters
+
+ENTITIES = "[entities.receipt]\n[entities.receipt_item]\nfields = { quantity.type = 'integer' }\n"
+HEADER = flow("till", "in", 'resource = "receipts"\nmap = { state = "state" }', entity="receipt")
+
+
+class Coarse(fakes.Shop):
+    coarse_versions = True
+
+
+def receipt(version, state="open", current=False, **quantities):
+    items = [{"position": sku, "sku": sku, "quantity": quantity} for sku, quantity in quantities.items()]
+    data = {"id": 1, "state": state, "time": "noon", "items": items}
+    return Event("receipts", data, time=1_700_000_000 + version, version=version, current=current)
+
+
+class Till:
+    """The stages, without threads."""
+
+    def __init__(self, node, kind="tests.hub.fakes:Log", header=HEADER, entities=ENTITIES):
+        self.node, text = node, f'{entities}[systems.till]\ntype = "{kind}"\n{header}{LIST_FLOW}'
+        self.pipeline = Pipeline(node, crdtsync.hub.parse(text))
+        self._intake = Intake(self.pipeline, "till")
+
+    def send(self, *events):
+        self._intake.apply(list(events), Origin("inbox", 1_800_000_000))
+        return items(self.node)
+
+
+def items(node):
+    return {item.value["sku"]: item.value["quantity"] for item in node.items("receipt_item:")}
+
+
+@pytest.fixture
+def node(tmp_path):
+    with crdtsync.open(tmp_path / "node") as node:
+        yield node
+
+
+@pytest.mark.parametrize("header", [HEADER, ""])
+def test_elements_come_change_and_go_with_their_document(node, header):
+    till = Till(node, header=header)
+    assert till.send(receipt(1, a=1, b=2)) == {"a": 1, "b": 2}
+    assert node.get("receipt_item:1/a") == {"sku": "a", "quantity": 1, "sold_at": "noon"}
+    assert till.send(receipt(3, a=5, c=1)) == {"a": 5, "c": 1}
+    assert till.send(receipt(2, a=1, b=2, d=4), receipt(1, a=1, b=2)) == {"a": 5, "c": 1}
+    assert till.send(Event("receipts", {"id": 1, "state": "paid"}, version=4)) == {"a": 5, "c": 1}
+    assert till.send(receipt(5, b=2)) == {"b": 2}
+    assert till.send(Event("receipts", {"id": 1}, deleted=True, version=7), receipt(6, b=2, e=1)) == {}
+
+
+def test_the_order_of_arrival_makes_no_difference(tmp_path):
+    states = [("open", {"a": 1, "b": 1}), ("edited", {"a": 2}), ("paid", {"b": 3, "c": 1})]
+    for number, order in enumerate(itertools.permutations(range(3))):
+        with crdtsync.open(tmp_path / str(number)) as node:
+            till = Till(node, f"{__name__}:Coarse")
+            for version in (*order, *order):
+                till.send(receipt(version, states[version][0], **states[version][1]))
+            assert (node.get("receipt:1"), items(node)) == ({"state": "paid"}, {"b": 3, "c": 1})
+
+
+def test_a_read_settles_the_states_of_one_second(node):
+    till = Till(node, f"{__name__}:Coarse")
+    assert till.send(receipt(1, "second", a=1, b=1), receipt(1, "first", a=1)) == {"a": 1}
+    assert till.send(receipt(1, "second", a=1, b=1)) == {"a": 1}  # a repeat
+    assert till.send(receipt(1, "second", current=True, a=1, b=1)) == {"a": 1, "b": 1}
+    assert till.send(receipt(1, "earliest", c=1)) == {"a": 1, "b": 1}
+    assert node.get("receipt:1") == {"state": "second"}
+
+
+@pytest.mark.parametrize(
+    ("item", "reason"),
+    [
+        ({"position": "b", "quantity": "many"}, "The value 'many' of `quantity`"),
+        ({"quantity": 1}, "has no key"),
+        ("text", "has no key"),
+        ({"position": "a"}, "have the key '1/a'"),
+    ],
+)
+def test_one_bad_element_quarantines_all_of_its_document(node, item, reason):
+    till, event = Till(node), receipt(1, a=1)
+    event.data["items"].append(item)
+    assert till.send(event) == {}
+    assert "receipt:1" not in node
+    (letter,) = letters(till)
+    assert reason in letter["reason"]
+    assert till.send(receipt(2, a=1)) == {"a": 1}
+
+
+def test_an_element_that_a_rule_refuses_is_tried_with_each_state(node):
+    till = Till(node, entities=ENTITIES + "rules = { few = 'quantity < `10`' }\n")
+    assert till.send(receipt(1, a=1, b=10), receipt(2, "paid", a=1, b=10)) == {"a": 1}
+    assert len(letters(till)) == 2
+
+
+def test_a_document_that_is_left_out_has_no_elements(node):
+    till = Till(node, header=HEADER + "where = \"state == 'paid'\"\n")
+    assert till.send(receipt(1, a=1)) == {}
+    assert till.send(receipt(2, "paid", a=1)) == {"a": 1}
+
+
+def test_one_backfill_reads_the_lists_too_and_verification_repairs_them(hub, systems):
+    till = systems["till"]
+    for id in range(3):
+        till.put(id, "receipts", state="open", items=[{"position": 1, "sku": f"s{id}", "quantity": 1}])
+    text = ENTITIES + system("till") + HEADER + "verify_every = 0\n"
+    ready(hub(text)).stop()
+    till.calls.clear()
+    running = ready(hub(text + LIST_FLOW))
+    settle(running, systems)
+    assert items(running.node) == {"s0": 1, "s1": 1, "s2": 1}
+    assert till.calls == [("scan", 0)]
+
+    till.records["receipts", 1] |= {"state": "paid", "items": []}
+    (report,) = verify.verify(running.pipeline.state)
+    assert report["flow"] == "till.receipt.receipts"
+    assert items(running.node) == {"s0": 1, "s2": 1}
