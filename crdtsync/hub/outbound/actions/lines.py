@@ -48,7 +48,7 @@ class Lines:
 
     def quarantined(self) -> dict[str, str]:
         """By shipment, the id of the dead letter of a line that the hub has refused, and has not taken since."""
-        found = {}
+        found: dict[str, str] = {}
         for source, reference in self._sources:
             for _, letter in self._store.rows.items(state.DEAD_LETTERS + letter_prefix(source.system)):
                 if letter["flow"] != source.name or not queues.is_kept(self._store, letter["payload"]):

@@ -31,7 +31,10 @@ from crdtsync.hub.records.work import Work
 
 log = logging.getLogger("crdtsync.hub")
 
-OLD = "old"  # in place of the digest of what was sent
+# In place of the digest of what was sent.
+OLD = "old"
+REVERSED = "reversed"  # in the shop, as when staff open a cancelled order again
+
 REPLAY = "If the shop should get it, send it with `crdtsync hub dlq replay`. Otherwise drop this letter."
 
 
@@ -124,11 +127,16 @@ class ActionPlanner(OneWay):
         """Raises Invalid and ValueError."""
         sent, cause = work.get(self._sent_key(key)), self._cause(record)
         if cause.system in self._shops:
-            if sent is not None and record.exists and not self._matches(record):
-                work.late[self._sent_key(key)] = None  # the shop has opened the order again
+            if sent not in (None, REVERSED) and record.exists and not self._matches(record):
+                work.late[self._sent_key(key)] = None if sent in (OLD, IN_DOUBT) else REVERSED
             return None
         if sent == OLD or not self._matches(record):
             return None
+        if sent == REVERSED:
+            raise Invalid(
+                "The hub has sent this before, and it was taken back in the shop, which would ignore it now. "
+                "Do it there, and drop this letter."
+            )
         values = self._mapper.select(record.values)
         item = item_for(self._mapper, key, record, values, values)
         if item is None or force:
