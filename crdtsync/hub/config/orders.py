@@ -48,7 +48,13 @@ def _numbered(config: HubConfig, flow: Flow) -> Mistakes:
         if path in (f"{shops.BUYER}.id", "parent.order.id") and name not in entity.foreign_keys:
             yield "entity", f"{name!r} gets an id of the shop. Name its entity in `foreign_keys` of {entity.name}."
     for name, parent in entity.foreign_keys.items():
-        if name in flow.map and is_local(config, parent) and not shops.numbering_flows(config, flow.system, parent):
+        if name not in flow.map or not is_local(config, parent):
+            continue
+        flows = shops.numbering_flows(config, flow.system, parent)
+        if flow.map[name] == f"{shops.BUYER}.id" and not any(other.each for other in flows):
+            advice = f'Add a flow that reads {parent} from {flow.system} with each = "{shops.BUYER}".'
+            yield "entity", f"{name!r} can refer to a guest, whom only the order knows. {advice}"
+        elif not flows:
             advice = f"Add a flow for it, or leave {name!r} out of this flow's `map`."
             yield "entity", f"{name!r} holds a local id of {parent}, for which {flow.system} has no flow. {advice}"
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from crdtsync.hub import expressions
 from crdtsync.hub.config import documents, shops
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.edits.stage import Reader, find_edits
 from crdtsync.hub.inbound.customers import Customers
@@ -28,7 +29,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
 
 DOCUMENTS_AT_ONCE = 50  # a page is stored in one batch, so that a kill leaves no half of a document
-RECORDS_IN_ONE_BATCH = 400  # a single document with more may not fit
+RECORDS_IN_ONE_BATCH = 200  # a single document with more may not fit
 
 
 class _Records(NamedTuple):
@@ -56,6 +57,10 @@ class Documents:
             elif not family and isinstance(route.mapper, CustomerMapper):
                 self._kinds.append(_Accounts(route, route.mapper))
         self.flows = {flow.name for kind in self._kinds for flow in kind.flows}  # which the other stages leave out
+
+    def takes_any(self, events: Sequence[Event]) -> bool:
+        resources = {kind.flows[0].resource for kind in self._kinds}
+        return bool(resources) and ("" in resources or any(event.resource in resources for event in events))
 
     def add_findings(self, work: Work, arrivals: Sequence[Arrival], others: list[Finding]) -> list[Finding]:
         """Find the edits of its flows.  Returns their findings and the `others`, in the order of the arrivals."""

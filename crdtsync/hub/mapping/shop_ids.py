@@ -149,7 +149,7 @@ class OrderMapper(ElementMapper):
         if customers is None:
             return None if id is None else hub_key(self.flow.system, id)
         holder = self._holders[name](data) if name in self._holders else None
-        return customers.key(holder if isinstance(holder, dict) else {"id": id})
+        return customers.known_key(customers.identity(holder if isinstance(holder, dict) else {"id": id}))
 
 
 class ActionMapper(Mapper):
