@@ -5,7 +5,10 @@ from decimal import Decimal
 import pytest
 
 import crdtsync.hub
-from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, letters, shipped
+from crdtsync.hub.operations import check, reconcile, verify
+from crdtsync.hub.outbound.ordered import finder
+from crdtsync.hub.outbound.ordered.transaction import Transaction
+from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, hub_file, letters, shipped
 
 
 def test_the_guides_file_is_valid_as_it_stands():
@@ -56,3 +59,96 @@ def test_orders_come_in_and_shipments_notes_and_cancellations_go_back(start, erp
     assert len(erp.orders()) == 1 + 3 * len(shops)
     assert [email.lower() for email in erp.emails()].count("ann@example.com") == 1
     assert letters(running) == []
+
+
+REFUND_LINES = """
+[entities.refund_line]
+ids = "local"
+foreign_keys = { refund_id = "refund", line_id = "order_line" }
+
+[entities.product.fields]
+stock = "ledger"
+
+[[flows]]
+system = "erp"
+entity = "refund_line"
+direction = "out"
+resource = "refund_lines"
+
+[[flows]]
+system = ["woo", "shopify"]
+entity = "refund_line"
+direction = "in"
+each = ["order.refunds", "lines"]
+
+[[flows]]
+system = ["woo", "shopify"]
+entity = "product"
+direction = "in"
+
+[[flows]]
+system = ["woo", "shopify"]
+entity = "product"
+direction = "in"
+movements = "stock"
+
+"""
+
+
+@pytest.mark.long
+def test_the_lines_of_refunds_come_in_beside_the_stock(start, erp, shops):
+    erp("CREATE TABLE refund_lines (id INTEGER PRIMARY KEY, refund_id, line_id, quantity, restocked)")
+    running = start(shops, ("[entities.note]", REFUND_LINES + "[entities.note]"))
+    for size, shop in enumerate(shops.values(), 3):
+        shop.refund(shop.sell({"A": size, "B": 1}), {"A": size - 1})
+    joined = "refund_lines r JOIN order_lines l ON l.id = line_id JOIN refunds f ON f.id = refund_id"
+    query = f"SELECT sku, l.quantity, r.quantity FROM {joined} AND f.order_id = l.order_id ORDER BY 2"
+    eventually(lambda: erp(query), [("A", 3, 2), ("A", 4, 3)])
+    eventually(lambda: running.node.get("product:A")["stock"], 1_000_000 - 2)
+    assert letters(running) == []
+
+
+@pytest.mark.long
+def test_edits_follow_and_the_operators_tools_find_nothing_wrong(start, erp, shops, woo, shopify, tmp_path):
+    (tmp_path / "hub.toml").write_text(hub_file(erp, shops))
+    running = start(shops)
+    store = running.pipeline.state
+    sale, draft = woo.sell({"A": 1, "B": 2}), woo.sell({"C": 7}, status="checkout-draft")
+    shopify.sell({"C": 1}, customer=shopify.add_customer("di@example.com"))
+    order = erp.await_order({"A": 1, "B": 2})
+    woo.edit_order(sale, {"A": 0, "B": 3})
+    assert erp.await_order({"B": 3}) == order
+    erp.ship(erp.await_order({"C": 1}), "T", {"C": 1})
+    eventually(lambda: erp("SELECT count(*) FROM orders WHERE status = 'shipped'"), [(1,)])
+    eventually(lambda: len(woo.customers()), 1)
+    assert len(erp.orders()) == 2
+
+    assert [(each["flow"], each["drift"]) for each in verify.verify(store) if each["drift"] or each["repaired"]] == []
+    compared = reconcile.Reconciler(store, running.config).with_store()
+    assert [each for each in compared if each["different"] or each["error"]] == []
+    assert [each for each in check.check(tmp_path / "hub.toml") if each["level"] == "error"] == []
+
+    woo.delete_order(sale)
+    woo.set_status(draft, "processing")
+    erp.await_order({"C": 7})
+    assert erp.orders()[order] == {"B": 3}
+    assert letters(running) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("direction", ["both", "out"])
+def test_no_transaction_of_the_first_copy_has_half_an_order(start, erp, woo, monkeypatch, direction):
+    halves, write = [], Transaction.write
+
+    def write_and_look(self, connector):
+        write(self, connector)
+        halves.extend(lines for lines in erp.orders().values() if len(lines) != 3)
+
+    monkeypatch.setattr(Transaction, "write", write_and_look)
+    monkeypatch.setattr(finder, "CHANGES_MIN", 10)
+    for size in range(1, 121):
+        woo.sell({"A": size, "B": 1, "C": 1})
+    flows = '"order_line", "refund"]\ndirection = '
+    running = start({"woo": woo}, (flows + '"both"', flows + f'"{direction}"\nbatch_size = 10'))
+    eventually(lambda: sum(map(len, erp.orders().values())), 360)
+    assert (halves, letters(running)) == ([], [])

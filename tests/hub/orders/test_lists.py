@@ -108,6 +108,16 @@ def test_an_element_that_a_rule_refuses_is_tried_with_each_state(node):
     assert len(letters(till)) == 2
 
 
+@pytest.mark.long
+def test_documents_that_do_not_fit_into_one_batch_of_the_store(node):
+    events = [receipt(1, **{f"{id}-{line}": 1 for line in range(4000 if id == 9 else 190)}) for id in range(30)]
+    for id, event in enumerate(events):
+        event.data["id"] = id
+    till = Till(node)
+    assert len(till.send(*events)) == 29 * 190 + 4000
+    assert letters(till) == []
+
+
 def test_a_document_that_is_left_out_has_no_elements(node):
     till = Till(node, header=HEADER + "where = \"state == 'paid'\"\n")
     assert till.send(receipt(1, a=1)) == {}

@@ -12,6 +12,7 @@ ENVIRONMENT = dict.fromkeys(re.findall(r"\$\{(\w+)\}", HUB_FILE), "secret")
 SHIPMENT = '[entities.shipment]\nids = "local"\n'
 NOTE = 'resource = "order_notes"\nforeign_keys = { order_id = "order" }\n'
 LINES, CANCELLED, EACH = 'lines = "shipment_line"', "where = \"status == 'cancelled'\"", 'each = "order.lines"'
+BUYERS = '[[flows]]\nsystem = ["woo", "shopify"]\nentity = "customer"\ndirection = "in"\neach = "order.customer"\n'
 READS = 'entity = ["shipment", "shipment_line", "note"]\n'
 
 
@@ -33,6 +34,7 @@ READS = 'entity = ["shipment", "shipment_line", "note"]\n'
         (CANCELLED, CANCELLED + "\n" + LINES, LINES, 'resource = "shipments"'),
         (READS, READS + "backfill = false\n", 'entity = "shipment"', "Remove backfill = false"),
         (READS, READS + 'each = "lines"\n', 'each = "lines"', "Read a database's own table"),
+        (BUYERS, "", 'entity = "order"', 'with each = "order.customer"'),
         (EACH, 'each = "order.lines["', "each = ", "not a JMESPath expression"),
         ('"in"\n' + EACH, '"both"\n' + EACH, EACH, 'Use direction = "in"'),
     ],

@@ -1,0 +1,142 @@
+"""One person is one customer, wherever and in whichever order the hub meets them."""
+
+import base64
+
+import pytest
+
+from crdtsync.hub.operations import actions, verify
+from tests.hub.orders.cycle import DATABASES, eventually, letters
+
+GUEST = "ada@shop.example"  # of the WooCommerce stand-in
+ERP_FLOW = 'entity = ["customer", "order", "order_line", "refund"]\ndirection = "both"\n'
+ACCOUNTS = 'entity = "customer"\ndirection = "both"\nresource = "customers"\n'
+
+
+def erp_customers(keys):
+    """The change that gives the ERP's customers a flow of their own."""
+    own = f'\n[[flows]]\nsystem = "erp"\nentity = "customer"\n{keys}\n'
+    return ERP_FLOW, ERP_FLOW.replace('"customer", ', "") + own
+
+
+PERSONAL = [
+    ("[hub]\n", f'[hub]\npii_key = "{base64.b64encode(bytes(range(32))).decode()}"\n'),
+    ('match = "email"\n', 'match = "email"\nfields = { email.pii = true, first_name.pii = true, last_name = {} }\n'),
+    erp_customers('direction = "both"\npii = true'),
+    (ACCOUNTS, ACCOUNTS + "pii = true\n"),
+]
+
+
+def emails(shop):
+    return sorted(customer["email"].lower() for customer in shop.customers())
+
+
+def test_a_guest_buys_twice_then_registers_and_is_forgotten(start, erp, shops, woo, shopify, caplog):
+    running = start(shops, *PERSONAL)
+    first = woo.sell({"A": 1})
+    woo.sell({"A": 2})
+    shopify.sell({"A": 3})
+    orders = [erp.await_order({"A": quantity}) for quantity in (1, 2, 3)]
+    assert erp.buyer(orders[0]) == erp.buyer(orders[1]) == (1, GUEST)
+    assert erp.column(orders[2], "customer_id") is None
+    assert emails(woo) == emails(shopify) == []
+    store = running.pipeline.state
+    assert not any(GUEST in f"{item.key} {item.value}" for item in store.bucket.items(""))
+
+    shopify.sell({"A": 4}, customer=shopify.add_customer(GUEST, "Ada", "Lovelace"))
+    assert erp.buyer(erp.await_order({"A": 4})) == (1, GUEST)
+    eventually(lambda: erp("SELECT last_name FROM customers"), [("Lovelace",)])
+
+    (name,) = running.node.keys("customer:")
+    actions.forget(store, "customer", name.removeprefix("customer:"))
+    eventually(erp.emails, [])
+    woo.edit_order(first, {"A": 5})
+    assert erp.column(erp.await_order({"A": 5}), "customer_id") is None
+    assert erp.emails() == []
+    woo.sell({"A": 6})
+    assert erp.buyer(erp.await_order({"A": 6}))[1] == GUEST
+    eventually(lambda: [letter["system"] for letter in letters(running)], ["shopify"])  # it keeps those who have orders
+    assert caplog.text.count("is dead letter") == 1
+
+
+def test_a_customer_of_the_erp_gets_one_account_though_the_webhook_overtakes_the_answer(start, erp, shops):
+    running = start(shops, (ACCOUNTS, ACCOUNTS + "backoff = 1\n"))
+    for shop in shops.values():
+        shop.lose_answers(1)
+    erp("INSERT INTO customers (email, first_name) VALUES ('bo@example.com', 'Bo'), (NULL, 'Walk-in')")
+    eventually(lambda: [emails(shop) for shop in shops.values()], [["bo@example.com"]] * 2)
+    erp("UPDATE customers SET email = 'bob@example.com' WHERE id = 1")
+    eventually(lambda: [emails(shop) for shop in shops.values()], [["bob@example.com"]] * 2)
+    for quantity, shop in enumerate(shops.values(), 1):
+        shop.sell({"A": quantity}, customer=shop.customers()[0]["id"])
+        assert erp.buyer(erp.await_order({"A": quantity})) == (1, "bob@example.com")
+    assert len(list(running.node.keys("customer:"))) == len(erp("SELECT id FROM customers")) == 2
+    assert letters(running) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("erp", DATABASES, indirect=True)
+@pytest.mark.parametrize("direction", ["both", "out"])
+def test_the_erp_has_a_customer_that_the_hub_has_not_read(start, erp, woo, direction):
+    running = start({"woo": woo}, erp_customers(f'direction = "{direction}"'))
+    woo.sell({"A": 1}, customer=woo.add_customer("first@example.com"))
+    erp.await_order({"A": 1})
+    actions.pause(running.pipeline.state, "erp.note.order_notes")  # and with it all reading of the ERP
+    eventually(lambda: running.workers()["stream/erp"]["state"], "paused")
+    ((id,),) = erp(f"INSERT INTO customers (email, first_name) VALUES ('{GUEST}', 'Augusta') RETURNING id")
+    woo.sell({"A": 2})
+    assert erp.buyer(erp.await_order({"A": 2})) == (id, GUEST)
+    actions.resume(running.pipeline.state, "erp.note.order_notes")
+    assert all(not report["drift"] for report in verify.verify(running.pipeline.state, "erp"))
+    assert len(list(running.node.keys("customer:"))) == len(erp.emails()) == 2
+    if direction == "both":
+        assert erp(f"SELECT first_name FROM customers WHERE id = {id}") == [("Augusta",)]
+    assert letters(running) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("erp", DATABASES, indirect=True)
+def test_an_order_never_changes_a_customer_and_only_a_new_one_brings_them_back(start, erp, woo):
+    running = start({"woo": woo})
+    sale = woo.sell({"A": 1})
+    id, _ = erp.buyer(erp.await_order({"A": 1}))
+    erp("UPDATE customers SET email = 'corrected@example.com'")
+    eventually(lambda: [item.value["email"] for item in running.node.items("customer:")], ["corrected@example.com"])
+    woo.edit_order(sale, {"A": 2})
+    assert erp.buyer(erp.await_order({"A": 2})) == (id, "corrected@example.com")
+
+    erp("DELETE FROM customers")
+    eventually(lambda: list(running.node.keys("customer:")), [])
+    woo.edit_order(sale, {"A": 3})
+    erp.await_order({"A": 3})
+    assert erp.emails() == []
+    woo.sell({"A": 4})
+    assert erp.buyer(erp.await_order({"A": 4}))[1] == GUEST
+
+    erp.commit("DELETE FROM customers", f"INSERT INTO customers (email, first_name) VALUES ('{GUEST}', 'Again')")
+    eventually(lambda: [item.value["first_name"] for item in running.node.items("customer:")], ["Again"])
+    woo.sell({"A": 5})
+    assert erp.buyer(erp.await_order({"A": 5}))[1] == GUEST
+    assert erp("SELECT first_name FROM customers") == [("Again",)]
+    assert letters(running) == []
+
+
+@pytest.mark.long
+def test_two_customers_of_the_erp_with_one_address_do_not_share_an_account(start, erp, woo):
+    running = start({"woo": woo})
+    erp("INSERT INTO customers (email, first_name) VALUES ('cy@example.com', 'Cy'), ('CY@example.com', 'Cyril')")
+    eventually(lambda: ["has the same email" in letter["reason"] for letter in letters(running)], [True])
+    eventually(lambda: [customer["first_name"] for customer in woo.customers()], ["Cy"])
+    erp("UPDATE customers SET email = 'cyril@example.com' WHERE id = 2")
+    eventually(lambda: emails(woo), ["cy@example.com", "cyril@example.com"])
+    eventually(lambda: letters(running), [])
+
+
+@pytest.mark.long
+def test_shopifys_request_to_forget_erases_the_customer(start, erp, shopify):
+    running = start({"shopify": shopify}, *PERSONAL)
+    account = shopify.add_customer("di@example.com", "Di")
+    shopify.sell({"A": 1}, customer=account)
+    erp.await_order({"A": 1})
+    shopify.redact(account)
+    eventually(erp.emails, [])
+    eventually(lambda: letters(running), [])
