@@ -308,7 +308,7 @@ def test_one_bad_item_does_not_fail_the_batch(shop, connect):
     bad = {
         "A": {"price": -1},
         "B": {"price": "cheap"},
-        "C": {"stock": -1},
+        "C": {"stock": 10**10},
         "D": {"title": "x" * 300},
         "E": {"status": "sold"},
         "F": {"stock": 1.5},

@@ -1,9 +1,14 @@
 """Stock in a Shopify shop as it really is: returns, held units, several locations, old orders and a lagging search."""
 
+import random
 import time
+from collections import Counter
+from contextlib import closing, suppress
 
 import pytest
 
+from crdtsync.hub import config
+from crdtsync.hub.config.checks import new_connector
 from tests.hub.connectors import shopify_support
 from tests.hub.connectors.shopify_support import (
     ERP,
@@ -38,6 +43,13 @@ def completed(connector, requests):
 def levels_flow(*locations):
     fields = ", ".join(f"""at{id} = 'levels."{id}"'""" for id in locations)
     return f'entity = "order"\ndirection = "both"\nmap = {{ title = "title", {fields} }}'
+
+
+def located_file(settings, annex):
+    """A hub file whose ledger has the shop's two locations."""
+    levels = f"""stock_main = 'levels."1001"', stock_annex = 'levels."{annex}"'"""
+    flows = f'{PRODUCTS}{QUICK}\nmap = {{ title = "title", {levels} }}', MOVEMENTS + QUICK
+    return hub_file(settings | {"location": None}, *flows).replace("min = 0", 'min = 0, locations = ["main", "annex"]')
 
 
 @pytest.fixture
@@ -156,7 +168,7 @@ def test_held_units_are_part_of_the_stock_but_never_available(shop, connect, nam
     shop.hold("A", 4, name)
     assert scanned(connector)["A"].data["stock"] == 5
     assert [event.data["stock"] for event in completed(connector, requests) if "stock" in event.data] == [5]
-    for known, stock in ((5, 7), (7, 1)):
+    for known, stock in ((5, 7), (7, -2), (-2, 1)):
         (result,) = write(connector, change("A", known={"stock": known}, stock=stock))
         assert (result.status, result.event.data["stock"], shop.levels("A")) == ("ok", stock, {1001: stock - 4})
     shop.hold("A", -4, name)
@@ -207,6 +219,65 @@ def test_each_level_has_its_own_compare(shop, connect, monkeypatch):
     ]
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_an_orders_lines_explain_the_level_of_every_location(shop, seed):
+    chance = random.Random(seed)
+    for sku in "AB":
+        shop.add_product(sku, sku, 1, 50)
+    places = [1001, shop.add_location("Annex", {"A": 50, "B": 50})]
+    order, returns = shop.sell({"A": 9, "B": 9}, location={sku: chance.choice(places) for sku in "AB"}), []
+    with closing(new_connector(config.parse(located_file(shop.settings, places[1])), "shopify")) as connector:
+        for step in range(16):
+            lines, place, restock = (
+                {chance.choice("AB"): chance.randint(1, 2)},
+                chance.choice(places),
+                chance.random() < 0.6,
+            )
+            with suppress(ValueError, IndexError):  # the shop refuses it
+                match "ship" if step == 8 else chance.choice(["move", "refund", "open", "process"]):
+                    case "ship":
+                        shop.ship(order)
+                    case "move":
+                        shop.move(order, lines, place)
+                    case "refund":  # Shopify does not say where unshipped units were, unless it restocks them
+                        shop.refund(order, lines, restock=restock or step < 8)
+                    case "open":
+                        returns.append(shop.open_return(order, lines))
+                    case "process":
+                        shop.process_return(returns.pop(), restock=restock, location=place)
+            taken = Counter()
+            for line in events(connector.scan(connector.flows[1], None))[0].data["lines"]:
+                taken[line["sku"], int(line["location"])] += line["units"]
+            assert taken == Counter({(sku, id): 50 - level for sku in "AB" for id, level in shop.levels(sku).items()})
+
+
+def test_a_hub_keeps_two_locations_in_step(hub, shop, systems):
+    def settled(*levels):
+        until(lambda: "A" in shop.products() and tuple(shop.levels("A").values()) == levels, SECONDS)
+        until(
+            lambda: tuple(erp.get("A", name, "products") for name in ("stock_main", "stock_annex")) == levels, SECONDS
+        )
+
+    erp, annex = systems["erp"], shop.add_location("Annex", {})
+    erp.put("A", "products", title="Anvil", stock_main=10, stock_annex=20)
+    counts = 'map = { title = "title", stock_main = "stock_main", stock_annex = "stock_annex" }'
+    running = attach(shop, hub(located_file(shop.settings | {"poll_interval": "1h"}, annex) + ERP + counts))
+    settled(10, 20)
+    order = shop.sell({"A": 5}, location=annex)
+    settled(10, 15)
+    shop.move(order, {"A": 2}, 1001)
+    settled(8, 17)
+    shop.ship(order)
+    shop.process_return(shop.open_return(order, {"A": 1}), location=1001)
+    settled(9, 17)
+    running.node.map("product:A").ledger("stock_annex").post("delivery", 4)
+    settled(9, 21)
+    shop.hold("A", 6, location=annex)
+    erp.put("A", "products", stock_annex=30)
+    until(lambda: shop.levels("A") == {1001: 9, annex: 24}, SECONDS)
+    assert not list(running.node.keys("~hub/dead/"))
+
+
 def test_a_hub_offers_no_unit_that_is_held_or_still_with_the_buyer(run, shop, systems):
     written, erp = run(poll_interval="1h"), systems["erp"]
     order = shop.sell({"A": 3})
@@ -234,6 +305,21 @@ def test_a_hub_takes_no_sale_of_another_location(run, shop, systems):
     assert (shop.levels("A"), set(written) - {8, 9}) == ({1001: 8, annex: 17}, set())
 
 
+def test_a_hub_books_an_order_that_is_moved_here_after_a_count(run, shop, systems):
+    for sku in "AB":
+        shop.add_product(sku, sku, 1, 0)
+    annex = shop.add_location("Annex", {"A": 20})
+    run()
+    shop._shop.now = lambda: int(time.time()) - 86_400
+    order = shop.sell({"A": 5}, location=annex)
+    del shop._shop.now
+    until(lambda: not shop.pending_webhooks, SECONDS)
+    shop.sell({"B": 1})
+    agree(shop, systems["erp"], "stock", {"B": 9})  # so the hub has seen the order
+    shop.move(order, {"A": 2}, 1001)
+    agree(shop, systems["erp"], "stock", {"A": 8})
+
+
 def test_a_hub_books_the_restock_of_an_order_from_before_its_start(run, shop, systems):
     shop.add_product("A", "A", 1, 13)
     shop._shop.now = lambda: int(time.time()) - 86_400
@@ -242,3 +328,17 @@ def test_a_hub_books_the_restock_of_an_order_from_before_its_start(run, shop, sy
     run()
     shop.cancel(order)
     agree(shop, systems["erp"], "stock", {"A": 13})
+
+
+def test_a_hub_does_not_undo_a_sale_that_the_search_does_not_show_yet(run, shop, systems):
+    written, erp = run(overlap="1h", poll_interval="100ms"), systems["erp"]
+    shop.topics -= {"orders/create", "orders/updated"}
+    shop.search_lag = 1800
+    shop.sell({"A": 10})
+    until(lambda: not shop.pending_webhooks, SECONDS)
+    for title in ("Once", "Twice"):  # the hub has had its turn to write
+        erp.put("A", "products", title=title)
+        agree(shop, erp, "title", {"A": title})
+    shop.search_lag = 0
+    agree(shop, erp, "stock", {"A": 0})
+    assert not any(written)

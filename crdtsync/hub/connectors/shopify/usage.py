@@ -46,7 +46,7 @@ class Usage:
         self.levels = sorted({path[1] for path in self._paths("products", "levels") if len(path) == 2})
         self.all_levels = ("levels",) in self._paths("products", "levels")
         moved = [flow.fields.get(flow.movements.field) for flow in flows if flow.movements]
-        self.by_location = bool(self.levels) and any(getattr(field, "locations", ()) for field in moved)
+        self.by_location = bool(self.levels) and any(field and field.locations for field in moved)
         # A level that comes from elsewhere includes the units that Shopify holds back, which must not be offered.
         self.adds_held = any(map(writes_stock, products)) and not any(map(_takes_stock, products))
         self.product_metafields = self._metafields("products", "metafields")

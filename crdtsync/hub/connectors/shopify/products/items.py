@@ -9,7 +9,7 @@ from typing import Any
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.shopify.api import Node
 from crdtsync.hub.connectors.shopify.mutations import INPUTS_MAX, Task
-from crdtsync.hub.connectors.shopify.records import PRODUCT_FIELDS, VARIANT_FIELDS, WRITABLE, canonical, gid
+from crdtsync.hub.connectors.shopify.records import PRODUCT_FIELDS, VARIANT_FIELDS, WRITABLE, canonical, gid, is_id
 from crdtsync.hub.connectors.shopify.usage import METAFIELD_ROOTS
 
 STOCK_MAX = 1_000_000_000
@@ -19,13 +19,14 @@ LEVEL = "levels."  # with a location's id, the name of a level among the flat fi
 
 def flat(data: Node) -> Node:
     """A variant's data with each of its `levels` as a field of its own, and without its metafields."""
-    levels = data.get("levels") if isinstance(data.get("levels"), dict) else {}
     values = {name: value for name, value in data.items() if name not in ("levels", *METAFIELD_ROOTS)}
-    return values | {f"{LEVEL}{location}": level for location, level in (levels or {}).items()}
+    if not isinstance(levels := data.get("levels") or {}, dict):
+        return values | {"levels": levels}  # which `checked` refuses
+    return values | {f"{LEVEL}{location}": level for location, level in levels.items()}
 
 
 def is_stock(name: str) -> bool:
-    return name == "stock" or name.startswith(LEVEL)
+    return name == "stock" or (name.startswith(LEVEL) and is_id(name.removeprefix(LEVEL)))
 
 
 def _canonical(name: str, value: Any) -> Any:

@@ -37,10 +37,9 @@ def _stored_form(type: str, value: Any) -> Any:
 
 
 def _is_unseen(known: Any, stored: Node | None) -> bool:
+    type = stored["type"] if stored else metafields.type_for(known)
     try:
-        return bool(
-            _stored_form(stored["type"] if stored else metafields.type_for(known), known) != metafields.typed(stored)
-        )
+        return bool(_stored_form(type, known) != metafields.typed(stored))
     except (ValueError, ArithmeticError, KeyError):
         return False
 
@@ -64,9 +63,9 @@ class MetafieldWriter:
             owners = self._api.lookup(lookup, [item.product if kind == "Product" else item.id for item in named])
             for (item, values), owner in zip(named.items(), owners, strict=True):
                 concerned[item] = None
-                for name, value in values.items() if owner else ():
-                    assert owner
-                    self._plan(Change(item.write, item, (root, *name)), owner["id"], owner[name.alias], value)
+                if owner:  # or else it has just been deleted, which the next read shows
+                    for name, value in values.items():
+                        self._plan(Change(item.write, item, (root, *name)), owner["id"], owner[name.alias], value)
         for (change,), payload in metafields.SET.run(self._api, self._set):
             change.item.metafields[change.path] = metafields.typed(payload["metafields"][0])
         for (change,), _ in metafields.DELETE.run(self._api, self._deleted):

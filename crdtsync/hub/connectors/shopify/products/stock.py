@@ -36,8 +36,8 @@ class Level:
 
     @property
     def is_overdrawn(self) -> bool:
-        """Whether Shopify holds more units back than there are.  Only an adjustment can make `available` negative."""
-        return bool(self.available < 0 <= self.item.changes[self.name])
+        """As after backorders, or with more units held back than there are.  Only an adjustment can write that."""
+        return self.available < 0
 
     def input(self) -> Node:
         before = self.item.before[self.name] - self.held
