@@ -17,8 +17,8 @@ from crdtsync.hub.connectors.shopify.reader import Reader
 
 INCOMPLETE = "incomplete"  # a key in the data of a stored webhook whose order has to be read
 HIDDEN = (
-    "Shopify does not show the app this order, so the location of its stock is unknown. Add the scope read_all_orders "
-    "and replay this, or correct the stock with a count."
+    "Shopify does not show the app this order, so the location of its stock is unknown. Check the stock of its lines, "
+    "and drop this entry. Orders that are older than 60 days need the scope read_all_orders."
 )
 
 
