@@ -105,6 +105,9 @@ class MovementReader:
 
     def _post(self, work: Work, row_key: str, document: Document, posted: Posted | None, arrival: Arrival) -> list[str]:
         """Returns the names of the records whose lines have changed."""
+        if posted is not None and arrival.version == posted.version:
+            # An edit that has kept the document's version has kept its time too, though it may follow a count.
+            arrival = replace(arrival, time=max(arrival.time, arrival.origin.received))
         lines = self._lines_of(work, posted)
         wanted = self._wanted(work, document, lines, arrival.time if posted else document.time)
         revisions: list[_Revision] = []
