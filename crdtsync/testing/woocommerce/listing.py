@@ -31,11 +31,12 @@ def select(shop: Shop, kind: str, query: Query, variations: Iterable[Product] | 
     dated = query if kind != "customer" else {}  # customers cannot be filtered by date
     after, before = _bound(shop, dated, "modified_after", -math.inf), _bound(shop, dated, "modified_before", math.inf)
     by_time = query.get("orderby") == "modified"
-    index = table.lists["trash" if status == "trash" else query.get("type", "any")]
+    index = table.lists["trash" if status == "trash" else query.get("type", "any").replace("simple", "any")]
     places = index.between(after, before)
     found = _named(shop, kind, query) if variations is None else variations
-    if found is None and status not in ("any", "trash"):
-        found = (table[index.changes[place][1]] for place in places)
+    if found is None and (status not in ("any", "trash") or query.get("type") == "simple"):  # these have no index
+        posts = (table[index.changes[place][1]] for place in places)
+        found = (post for post in posts if "type" not in query or post.type == query["type"])
     if found is not None:
         matching = (post for post in found if after < post.modified < before and _has_status(post, status))
         ids = [post.id for post in sorted(matching, key=lambda post: (post.modified * by_time, post.id))]

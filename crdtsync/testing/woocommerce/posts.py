@@ -50,18 +50,23 @@ class Table(dict[int, Any]):
         self._listed: dict[int, tuple[tuple[str, ...], int]] = {}  # by id: in which lists, and under which time
 
     def put(self, post: Post) -> None:
-        if self._listed.get(post.id) == (post.lists, post.modified):
-            return
-        if post.id in self:
-            self.remove(post)
-        self[post.id], self._listed[post.id] = post, (post.lists, post.modified)
-        for name in post.lists:
-            insort(self.lists[name].ids, post.id)
-            insort(self.lists[name].changes, (post.modified, post.id))
+        names, modified = self._listed.get(post.id, ((), 0))
+        new_names = post.lists
+        if names != new_names or modified != post.modified:
+            self._unlist(post.id, names, modified, staying=new_names)
+            for name in new_names:
+                insort(self.lists[name].changes, (post.modified, post.id))
+                if name not in names:
+                    insort(self.lists[name].ids, post.id)
+        self[post.id], self._listed[post.id] = post, (new_names, post.modified)
 
     def remove(self, post: Post) -> None:
-        names, modified = self._listed.pop(post.id)
         del self[post.id]
-        for index in (self.lists[name] for name in names):
-            del index.ids[bisect_left(index.ids, post.id)]
-            del index.changes[bisect_left(index.changes, (modified, post.id))]
+        self._unlist(post.id, *self._listed.pop(post.id), staying=())
+
+    def _unlist(self, number: int, names: tuple[str, ...], modified: int, *, staying: tuple[str, ...]) -> None:
+        for name in names:
+            index = self.lists[name]
+            del index.changes[bisect_left(index.changes, (modified, number))]
+            if name not in staying:
+                del index.ids[bisect_left(index.ids, number)]

@@ -54,7 +54,9 @@ class Product(Post):
     def lists(self) -> tuple[str, ...]:
         if self.parent:
             return ()
-        return ("trash",) if self.status == "trash" else ("any", self.type)
+        if self.status == "trash":
+            return ("trash",)
+        return ("any",) if self.type == "simple" else ("any", self.type)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

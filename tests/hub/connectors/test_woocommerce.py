@@ -248,6 +248,39 @@ def test_an_unseen_edit_is_not_overwritten(shop, connect):
     assert (result.status, result.event.data["regular_price"], shop.products()["TEA"]["price"]) == ("stale", "6", 6)
 
 
+def test_a_level_is_written_only_over_the_one_that_it_is_based_on(shop, connect):
+    woo = connect()
+    shop.sell({"TEA": 2})
+    for level in (15, 8):  # the sale has made it 8, which is no proof that this write was applied
+        result = write(woo, "TEA", {"stock_quantity": level}, known={"stock_quantity": 10})
+        assert (result.status, result.event.data["stock_quantity"], shop.writes) == ("stale", 8, 0)
+    assert write(woo, "TEA", {"stock_quantity": 13}, known={"stock_quantity": 8}).status == "ok"
+    assert (shop.products()["TEA"]["stock"], woo.lag()) == (13, 30)
+
+
+def test_values_that_the_shop_would_spoil_are_not_sent(shop, connect):
+    for values in ({"regular_price": "abc"}, {"weight": float("nan")}, {"stock_quantity": "many"}):
+        assert "must be a number" in write(connect(), "TEA", values).reason
+    assert not shop.writes
+    assert "whole numbers" in write(connect(), "TEA", {"stock_quantity": Decimal("2.5")}).reason
+
+
+def test_a_variations_name_can_be_passed_over(shop, connect):
+    shop.add_variation("TEA", "TEA-L", "Large", "6", 3)
+    assert write(connect(), "TEA-L", {"name": "Tea & biscuits - Large", "regular_price": 7}).status == "ok"
+    assert write(connect(), "TEA-L", {"name": "Big"}).status == "rejected"
+    assert write(connect(PRODUCTS | {"variation_names": False}), "TEA-L", {"name": "Big"}).status == "ok"
+
+
+def test_quantities_count_where_the_hub_does_not_follow_the_shops_levels(shop, connect):
+    shop.add_product("GIFT", "Voucher", "10", None)
+    order = shop.sell({"GIFT": 2})
+    for flows, units in (((ORDERS,), 2), ((ORDERS, PRODUCTS), 0)):
+        woo = connect(*flows)
+        (line,) = woo.fetch(woo.flows[0], [[0, order]])[0].data["stock_lines"]
+        assert (line["units"], line["sold"]) == (units, 2)
+
+
 def test_a_repeat_leaves_out_what_the_shop_has(shop, connect):
     """Otherwise it would overwrite an edit that is made between its read and its write."""
     woo, values = connect(), {"name": "Mug", "regular_price": Decimal("9.0"), "stock_quantity": 4}

@@ -4,6 +4,7 @@ import base64
 import hmac
 import time
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
 import urllib3
@@ -138,6 +139,21 @@ def test_stock_and_prices_survive_faults_an_outage_and_a_restart(hub, shop):
     expected = {"title": "Green tea", "price": 5, "stock": 75}
     until(lambda: shop.products()["TEA"] == tea.value == expected, SECONDS)
     assert not list(first.node.keys("~hub/dead/"))
+
+
+def test_staff_can_restock_with_the_first_example_of_the_page(hub, shop):
+    page = Path(__file__).parents[3] / "docs/reference/connectors/woocommerce.md"
+    text = page.read_text().split("```toml")[1].split("```")[0].replace(":7430", ":0")
+    text = text.replace("[systems.woo]", "[systems.woo]\noverlap = 1\npoll_interval = 0.2")
+    shop.add_product("TEA", "Tea", "4.50", 50)
+    environment = {f"WOO_{name.upper()}": value for name, value in shop.settings.items()}
+    tea = attach(shop, hub(text, environment=environment)).node.map("product:TEA")
+    until(lambda: tea.value.get("stock") == 50, SECONDS)
+    until(lambda: int(time.time()) > tea.ledger("stock").counted_at.timestamp(), SECONDS)
+    shop.edit("TEA", stock=80)
+    shop.sell({"TEA": 2})
+    until(lambda: tea.value["stock"] == shop.products()["TEA"]["stock"] == 78, SECONDS)
+    assert not shop.writes
 
 
 def test_variations_both_ways(hub, shop):

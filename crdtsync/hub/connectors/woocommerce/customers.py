@@ -14,6 +14,8 @@ from crdtsync.hub.spec import Flow
 
 TEXTS = ("email", "first_name", "last_name", "phone")
 STAFF = ("administrator", "shop_manager", "editor", "author", "contributor")
+# A shop manager may change only the users with certain roles.
+FORBIDDEN = ("woocommerce_rest_cannot_edit", "woocommerce_rest_cannot_delete")
 
 
 class CustomerWriter:
@@ -27,7 +29,7 @@ class CustomerWriter:
         try:
             return self._apply(write)
         except Refused as error:
-            if not error.is_about_the_item:
+            if not (error.is_about_the_item or error.code in FORBIDDEN):
                 raise
             return Result("rejected", str(error))
 

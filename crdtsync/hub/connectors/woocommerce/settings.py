@@ -29,7 +29,11 @@ class Settings(Table, kw_only=True):
         ),
     ] = False
     overlap: Annotated[
-        Seconds, about("How far a poll reaches back before the previous one, for changes that were saved slowly.")
+        Seconds,
+        about(
+            "How far a poll reaches back before the previous one, for changes that were saved slowly. A stock "
+            "level that no order explains waits this long."
+        ),
     ] = Seconds(30)
     sweep_interval: Annotated[
         Seconds, about("How often a poll also reads all customers, and the variations of products that did not change.")
