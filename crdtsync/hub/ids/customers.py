@@ -8,20 +8,33 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from typing import Any
+from typing import Any, NamedTuple
 
-from crdtsync.hub.connector import Event, Write
+from crdtsync.hub import state
+from crdtsync.hub.config.ids import match_fields
+from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.ids.checks import match_columns
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.pairs import ROWS_AT_ONCE, Pair, Pairs
 from crdtsync.hub.mapping.people import People, deciding
 from crdtsync.hub.pages import chunks
+from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.state import State
+
+
+class Found(NamedTuple):
+    """By key, the new records that are not to be inserted."""
+
+    ids: dict[str, int]  # of the rows that they have now
+    results: dict[str, Result]  # where the row is another record's
 
 
 class CustomerTable:
-    def __init__(self, pairs: Pairs, people: People, columns: Sequence[str], has_record: Callable[[str], bool]) -> None:
-        """`columns` are those of the `match` fields."""
-        self._pairs, self._people, self._columns, self._has_record = pairs, people, columns, has_record
-        self._system = pairs.spelling.system
+    def __init__(self, config: HubConfig, store: State, pairs: Pairs, people: People) -> None:
+        self._store, self._pairs, self._people, self._system = store, pairs, people, pairs.spelling.system
+        self._entity, self._columns = config.entities[pairs.flow.entity], match_columns(config, pairs.flow)
 
     def _mark(self, row: dict[str, Any]) -> str:
         return self._people.mark(row.get(column) for column in self._columns)
@@ -29,7 +42,7 @@ class CustomerTable:
     def _is_unmet(self, id: int, key: str) -> bool:
         """Whether a row has a key of its own making, which no record has."""
         is_own = self._pairs.spelling.id_in(key) == id
-        return is_own and self._people.person(key) is None and not self._has_record(key)
+        return is_own and self._people.person(key) is None and not self._record(key).exists
 
     def meet(
         self, events: Sequence[Event], locked: Callable[[], AbstractContextManager[None]], *, is_log: bool
@@ -71,25 +84,53 @@ class CustomerTable:
                 added[holder] = Pair(id, since, holder)
         pairs.replace(added.values())
 
-    def adopt(self, writes: Sequence[Write]) -> dict[str, int]:
-        """Pair new records with the unmet rows that have their values.  Returns those ids by key.
+    def find_rows(self, writes: Sequence[Write]) -> Found:
+        """Look for rows with the values of new records, and pair those that the hub has not met.
 
-        Call it in the transaction that would insert them, with the pair table locked.
+        Call it in the transaction that would insert the records, with the pair table locked.
         """
-        pairs, db = self._pairs, self._pairs.db
+        pairs, people, found = self._pairs, self._people, Found({}, {})
         wanted = {mark: str(write.key_data[pairs.column]) for write in writes if (mark := self._mark(write.data))}
-        values = {str(write.data[self._columns[0]]) for write in writes if self._mark(write.data)}
+        rows = self._rows_with({str(write.data[self._columns[0]]) for write in writes if self._mark(write.data)})
+        keys = pairs.keys(rows)
+        for id, mark in rows.items():
+            key, owner = wanted.get(mark), keys.at(id)
+            if key is None or key in found.ids or key in found.results:
+                continue
+            if self._is_unmet(id, owner):
+                people.note(key, self._system, mark, is_own=True)
+                pairs.replace([Pair(id, keys.since(id), key)])
+                found.ids[key] = id
+            elif self._mark_of_record(owner) == mark:
+                people.note_twin(key, owner, self._system, mark)
+                found.results[key] = self._give_way(key, owner)
+        return found
+
+    def _rows_with(self, values: set[str]) -> dict[int, str]:
+        """By id, the marks of the rows that have one of these in the first `match` column."""
+        pairs, db = self._pairs, self._pairs.db
         texts = {text for value in values if "\0" not in value for text in (value, value.strip().lower())}
         names, table = ", ".join(map(db.quote, (pairs.column, *self._columns))), db.table(pairs.flow.resource)
-        found: dict[str, int] = {}
+        marks = {}
         for some in chunks(texts, ROWS_AT_ONCE):
             where = f"{db.quote(self._columns[0])} IN ({', '.join(map(db.text, some))})"
-            rows = db.query(f"SELECT {names} FROM {table} WHERE {where}")
-            keys = pairs.keys([int(row[0]) for row in rows])
-            for id, *row in rows:
-                key = wanted.get(mark := self._people.mark(row))
-                if key is not None and key not in found and self._is_unmet(int(id), keys.at(int(id))):
-                    self._people.note(key, self._system, mark, is_own=True)
-                    pairs.replace([Pair(int(id), keys.since(int(id)), key)])
-                    found[key] = int(id)
-        return found
+            for id, *row in db.query(f"SELECT {names} FROM {table} WHERE {where}"):
+                marks[int(id)] = self._people.mark(row)
+        return marks
+
+    def _record(self, key: str) -> Published:
+        (row,) = self._store.rows.packed(state.merged_prefix(self._entity.name), [key])
+        return read_published(row)
+
+    def _mark_of_record(self, key: str) -> str:
+        values = self._record(key).values
+        return self._people.mark_of_sealed(values.get(name) for name in match_fields(self._entity))
+
+    def _give_way(self, key: str, twin: str) -> Result:
+        """A guest is nothing but what an order has said, so that record can go.  An account needs a person."""
+        entity, person = self._entity.name, self._people.person(key)
+        if person is not None and person.is_guest:
+            self._store.bucket.delete(f"{entity}:{key}", "map")
+            return Result()
+        same = f"{entity}:{twin} has the same {' and '.join(match_fields(self._entity))}"
+        return Result("rejected", f"{same}, and its row gets the orders of both. Change or delete one of them.")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
-from functools import partial
 from typing import Any
 
 from crdtsync.hub.catalogue import Catalogue
@@ -14,7 +13,6 @@ from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.config.shops import customer_entities
 from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.ids import origins, restores
-from crdtsync.hub.ids.checks import match_columns
 from crdtsync.hub.ids.customers import CustomerTable
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.reading import Reader
@@ -78,8 +76,7 @@ class Translator(Connector):
     def _customer_table(self, entity: str) -> CustomerTable | None:
         if entity not in self._people or (pairs := self._tables.logged_pairs(entity)) is None:
             return None
-        columns, has_record = match_columns(self._config, pairs.flow), partial(self._inner.has_record, pairs.flow)
-        return CustomerTable(pairs, self._people[entity], columns, has_record)
+        return CustomerTable(self._config, self._store, pairs, self._people[entity])
 
     @contextmanager
     def _adding_pairs(self) -> Iterator[None]:
@@ -171,7 +168,7 @@ class Translator(Connector):
         if not self._is_locked and self._tables.pairs(flow.entity) is not None:
             self._tables.pair_table.lock()
             self._is_locked = True
-        results = Writer(self._inner, self._tables, flow, self._customer_table(flow.entity)).write(writes)
+        results = Writer(self._inner, self._tables, flow, self._customer_table(flow.entity), self._people).write(writes)
         events = iter(self._reader.present([result.event for result in results if result.event is not None]))
         return [
             result if result.event is None else dataclasses.replace(result, event=next(events)) for result in results

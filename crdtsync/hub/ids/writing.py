@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from crdtsync.hub.connector import Connector, Event, Result, Write
@@ -13,6 +13,7 @@ from crdtsync.hub.ids.customers import CustomerTable
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.pairs import Pair, Pairs
 from crdtsync.hub.ids.tables import Tables
+from crdtsync.hub.mapping.people import People
 from crdtsync.hub.spec import Flow
 
 Batch = dict[int, Write]  # by the place in the whole batch
@@ -21,7 +22,16 @@ Batch = dict[int, Write]  # by the place in the whole batch
 class Writer:
     """The events of its results still have the database's ids."""
 
-    def __init__(self, connector: Connector, tables: Tables, flow: Flow, customers: CustomerTable | None) -> None:
+    def __init__(
+        self,
+        connector: Connector,
+        tables: Tables,
+        flow: Flow,
+        customers: CustomerTable | None,
+        people: Mapping[str, People],
+    ) -> None:
+        """`customers` is set if the flow writes a shop's.  `people` are by entity."""
+        self._people = people
         self._connector, self._tables, self._flow, self._customers = connector, tables, flow, customers
         self._table = tables.columns[flow.resource]
         self._own = tables.pairs(flow.entity) if self._table.id else None
@@ -63,9 +73,17 @@ class Writer:
             pairs = self._tables.pairs(entity)
             assert pairs is not None
             ids, known = pairs.ids(wanted)
+            if entity in self._people and entity != self._flow.entity:
+                ids |= self._ids_of_twins(pairs, self._people[entity], wanted - ids.keys())
             unpaired = {id for id in ids.values() if id not in known.pairs}
             vacant = unpaired - pairs.with_rows(unpaired)
             self._ids[entity], self._vacant[entity] = ids, {key for key, id in ids.items() if id in vacant}
+
+    def _ids_of_twins(self, pairs: Pairs, people: People, keys: set[str]) -> dict[str, int]:
+        """An order of a customer who can get no row refers to the row that is in the way."""
+        twins = {key: person.twin for key in keys if (person := people.person(key)) is not None and person.twin}
+        ids = pairs.ids(set(twins.values()))[0]
+        return {key: ids[twin] for key, twin in twins.items() if twin in ids}
 
     def _missing(self, write: Write) -> tuple[str, str] | None:
         """(column, key) of a reference that has no id.
@@ -140,7 +158,11 @@ class Writer:
 
     def _adopted(self, new: Batch) -> Batch:
         """Take those customers out of `new` whom the table has already.  If it is read, its values stand for now."""
-        ids = self._customers.adopt(list(new.values())) if self._customers and new else {}
+        if self._customers is None or not new:
+            return {}
+        ids, results = self._customers.find_rows(list(new.values()))
+        for place in [place for place, write in new.items() if self._key(write.key_data) in results]:
+            self._results[place] = results[self._key(new.pop(place).key_data)]
         self._ids[self._flow.entity] |= ids
         adopted = {}
         for place in [place for place, write in new.items() if self._key(write.key_data) in ids]:

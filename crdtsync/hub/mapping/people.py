@@ -19,6 +19,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.pii import Cipher
@@ -34,6 +35,7 @@ class Person(Struct, array_like=True):
     ids: dict[str, str] = {}  # by shop
     marks: dict[str, str] = {}  # by system, of the values that it has
     is_guest: bool = False  # only orders know of them, so they get no account in a shop
+    twin: str = ""  # the record whose row a database has with these values, so that this one can get none
 
 
 class People:
@@ -50,6 +52,10 @@ class People:
         text = ascii(texts)
         keyed = text if self._cipher is None else self._cipher.seal(text, self._prefix)
         return hashlib.sha256(keyed.encode()).hexdigest()[:24]
+
+    def mark_of_sealed(self, values: Iterable[Any]) -> str:
+        """Like `mark`, of values as a record has them."""
+        return self.mark(values if self._cipher is None else map(self._cipher.unseal, values))
 
     def person(self, key: str) -> Person | None:
         row = self._rows.get(f"{self._prefix}k/{key}")
@@ -73,7 +79,7 @@ class People:
         """A system has a record with these values.  `id` is a shop's.  `is_own`: not just as the hub has copied it."""
         with deciding:
             before = self.person(key)
-            person = Person(dict(before.ids), dict(before.marks), before.is_guest) if before else Person()
+            person = replace(before, ids=dict(before.ids), marks=dict(before.marks)) if before else Person()
             person.marks.pop(FROM_ORDER, None)
             person.marks[system] = mark
             person.ids |= {system: id} if id else {}
@@ -99,11 +105,19 @@ class People:
                 rows[f"g/{shop}/{mark}"] = key
             self._put(rows)
 
+    def note_twin(self, key: str, twin: str, system: str, mark: str) -> None:
+        """Two records have come to the same values before the hub knew of both.  Those are the twin's from now on."""
+        with deciding:
+            self.note(twin, system, mark)
+            person = self.person(key) or Person()
+            if person.twin != twin:
+                self._put({f"k/{key}": replace(person, twin=twin), f"m/{mark}": twin})
+
     def release(self, key: str) -> None:
         """The record was erased, so whoever has its values now is somebody new."""
         with deciding:
             if (person := self.person(key)) is not None and person.marks:
-                self._put({f"k/{key}": Person(person.ids, {}, person.is_guest)})
+                self._put({f"k/{key}": replace(person, marks={})})
 
     def unused_key(self, wanted: str) -> str:
         key, number = wanted, 1

@@ -80,7 +80,7 @@ class CustomerMapper(ElementMapper):
         return person.ids.get(self.flow.system, "") if person else ""
 
     def _mark_of(self, record: Mapping[str, Any]) -> str:
-        return self.people.mark(self._unsealed({name: record.get(name) for name in self._match}).values())
+        return self.people.mark_of_sealed(record.get(name) for name in self._match)
 
     def key_data(self, key: str) -> dict[str, Any]:
         return {"id": id} if (id := self._id_of(key)) else {}

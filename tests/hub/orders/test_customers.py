@@ -121,6 +121,28 @@ def test_an_order_never_changes_a_customer_and_only_a_new_one_brings_them_back(s
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("is_guest", [True, False])
+def test_an_order_is_not_stranded_when_the_erp_has_just_given_its_address_to_a_customer(start, erp, woo, is_guest):
+    erp("INSERT INTO customers (email, first_name) VALUES ('typo@example.com', 'Ada')")
+    running = start({"woo": woo}, (ACCOUNTS, ACCOUNTS.replace("both", "in")))
+    actions.pause(running.pipeline.state, "erp")
+    eventually(lambda: running.workers()["stream/erp"]["state"], "paused")
+    erp(f"UPDATE customers SET email = '{GUEST}'")
+    account = None if is_guest else woo.add_customer(GUEST)
+    woo.sell({"A": 1}, customer=account)
+    eventually(lambda: len(list(running.node.keys("order:"))), 1)
+    actions.resume(running.pipeline.state, "erp")
+    assert erp.buyer(erp.await_order({"A": 1})) == (1, GUEST)
+    woo.sell({"A": 2}, customer=account)
+    assert erp.buyer(erp.await_order({"A": 2})) == (1, GUEST)
+    if is_guest:
+        eventually(lambda: (list(running.node.keys("customer:")), letters(running)), (["customer:1"], []))
+        assert all(not report["drift"] for report in verify.verify(running.pipeline.state, "erp"))
+    else:
+        eventually(lambda: ["customer:1 has the same" in letter["reason"] for letter in letters(running)], [True])
+
+
+@pytest.mark.long
 def test_two_customers_of_the_erp_with_one_address_do_not_share_an_account(start, erp, woo):
     running = start({"woo": woo})
     erp("INSERT INTO customers (email, first_name) VALUES ('cy@example.com', 'Cy'), ('CY@example.com', 'Cyril')")

@@ -9,7 +9,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.outbound.actions.planner import ActionPlanner, Unfinished
-from crdtsync.hub.outbound.actions.starts import is_backfilled, scanned_sources, start_of
+from crdtsync.hub.outbound.actions.starts import is_backfilled, scanned_sources
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.delivery import LINGER, Delivery
 from crdtsync.hub.outbound.writer import Writer
@@ -33,10 +33,9 @@ class ActionDelivery(Delivery):
         )
 
     def _follow(self, backlog: Backlog, requests: queues.Reader) -> None:
-        store, lines = self._pipeline.state, self._actions.lines
-        start = start_of(store, self._flow)
+        store, lines, start = self._pipeline.state, self._actions.lines, self._actions.start
         if start.prepared != self._route.fingerprint:
-            for _ in chain(lines.index_existing() if lines else (), self._actions.set_old_aside(start.time)):
+            for _ in chain(lines.index_existing() if lines else (), self._actions.set_old_aside()):
                 self._go_on()
             start.prepared = self._route.fingerprint
             store.rows.put(state.ACTIONS + self._flow.name, start)

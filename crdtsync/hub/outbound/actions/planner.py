@@ -21,6 +21,7 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER
 from crdtsync.hub.merge.policies import RESOLUTION
 from crdtsync.hub.outbound.actions.lines import Lines
+from crdtsync.hub.outbound.actions.starts import start_of
 from crdtsync.hub.outbound.items import item_for
 from crdtsync.hub.outbound.one_way import IN_DOUBT, OneWay, RowSource
 from crdtsync.hub.pages import Invalid, Item, Plan, chunks
@@ -47,6 +48,7 @@ class ActionPlanner(OneWay):
         super().__init__(pipeline, route)
         flow = route.flow
         self._remembers, self._unnoted = True, None
+        self.start = start_of(pipeline.state, flow)
         self.lines = Lines(pipeline, flow) if flow.lines else None
         self._shops = {name for name in pipeline.config.systems if is_shop(pipeline.config, name)}
         # The fields that `where` reads.  None: it may read any.
@@ -65,12 +67,12 @@ class ActionPlanner(OneWay):
             return False
         return not self._flow.where or self._mapper.matches(self._mapper.fields.unseal(record.values))
 
-    def set_old_aside(self, began: float) -> Iterator[None]:
+    def set_old_aside(self) -> Iterator[None]:
         """Call it once the sources are backfilled.  Yields between batches."""
         store, prefix, count = self._pipeline.state, state.merged_prefix(self._flow.entity), 0
         for items in chunks(store.bucket.items(prefix)):
             records = {item.key.removeprefix(prefix): read_merged(item.value) for item in items}
-            old = [key for key, record in records.items() if self._is_old(key, record, began)]
+            old = [key for key, record in records.items() if self._is_old(key, record)]
             with store.bucket.batch():
                 for key in old:
                     self._rows.put(self._sent_key(key), OLD)
@@ -79,8 +81,8 @@ class ActionPlanner(OneWay):
         if count:
             log.info("%s leaves out the records from before its first start (records: %d)", self._flow.name, count)
 
-    def _is_old(self, key: str, record: Merged, began: float) -> bool:
-        if self._cause(record).time >= began or self._rows.get(self._sent_key(key)) is not None:
+    def _is_old(self, key: str, record: Merged) -> bool:
+        if not self.start.is_after(self._cause(record).time) or self._rows.get(self._sent_key(key)) is not None:
             return False
         try:
             return self._matches(record)
@@ -143,6 +145,10 @@ class ActionPlanner(OneWay):
             return item
         if cause.time <= INITIAL and sent is None:
             raise Invalid(f"A backfill or a verification has found this record, so it may be old. {REPLAY}")
+        if sent is None and self.start.is_after(cause.time):  # the hub was behind when the flow began
+            log.info("%s leaves out %s, which is from before its first start", self._flow.name, key)
+            work.late[self._sent_key(key)] = OLD
+            return None
         if cause.system == RESOLUTION and sent in (None, IN_DOUBT):
             raise Invalid(f"This comes from an undo or a resolved conflict, and cannot be taken back. {REPLAY}")
         return item

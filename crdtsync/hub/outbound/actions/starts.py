@@ -17,9 +17,13 @@ from crdtsync.hub.state import State
 
 
 class Start(Struct, array_like=True):
-    time: int  # in whole seconds, as some databases date their changes
+    time: float
     dry_run: bool
     prepared: str = ""  # the fingerprint with which the flow has set its old records aside
+
+    def is_after(self, edited: float) -> bool:
+        """Some databases date their changes in whole seconds."""
+        return edited < (self.time // 1 if edited % 1 == 0 else self.time)
 
 
 def note_starts(config: HubConfig, store: State) -> None:
@@ -29,12 +33,12 @@ def note_starts(config: HubConfig, store: State) -> None:
     store.rows.delete_all([state.ACTIONS + name for name in stored if name not in flows])
     for name, flow in flows.items():
         if name not in stored or stored[name].dry_run != flow.dry_run:
-            store.rows.put(state.ACTIONS + name, Start(int(time.time()), flow.dry_run))
+            store.rows.put(state.ACTIONS + name, Start(time.time(), flow.dry_run))
 
 
 def start_of(store: State, flow: Flow) -> Start:
     row = store.rows.get(state.ACTIONS + flow.name)
-    return Start(int(time.time()), flow.dry_run) if row is None else Start(*row)
+    return Start(time.time(), flow.dry_run) if row is None else Start(*row)
 
 
 def scanned_sources(pipeline: Pipeline, flow: Flow) -> list[Route]:
