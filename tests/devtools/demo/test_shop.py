@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from contextlib import closing
 from decimal import Decimal
 
 import pytest
@@ -13,8 +14,13 @@ from rich.console import Console
 
 from crdtsync.cli.main import main
 from crdtsync.devtools.demo.process import environment
+from crdtsync.devtools.demo.shop import narrator
+from crdtsync.devtools.demo.shop.erp import SQLiteErp
 from crdtsync.devtools.demo.shop.groceries import Groceries, Product, data_file
-from crdtsync.devtools.demo.shop.report import print_report
+from crdtsync.devtools.demo.shop.orders import Order, OrderBook, Shipment
+from crdtsync.devtools.demo.shop.report import print_orders, print_products
+from crdtsync.devtools.demo.shop.waiting import Standing, wait_for
+from crdtsync.devtools.demo.shop.warehouse import Warehouse
 from crdtsync.errors import EnvironmentFault
 from tests.hub.servers import absent
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
@@ -35,6 +41,7 @@ def demo(*arguments, cwd):
     done = subprocess.run(command, cwd=cwd, env=environment(), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "All five systems match the file." in done.stdout
+    assert "Each order is in the ERP once and whole, and each shipment in its shop once." in done.stdout
     return done.stdout
 
 
@@ -64,10 +71,74 @@ def test_the_baskets_add_up_to_the_expected_stock(data):
 def test_any_difference_fails(change):
     expected = {"A": Product("Tea", Decimal(2), 5), "B": Product("Mug", Decimal(3), 7)}
     console = Console(file=io.StringIO(), markup=False)
-    assert print_report(console, expected, {"ERP": dict(expected)})
-    assert not print_report(console, expected, {"ERP": dict(expected), "till": expected | change})
+    assert print_products(console, expected, {"ERP": dict(expected)})
+    assert not print_products(console, expected, {"ERP": dict(expected), "till": expected | change})
     assert f"till: {next(iter(change))} is " in console.file.getvalue()
-    assert not print_report(console, expected, {"till": {}})
+    assert not print_products(console, expected, {"till": {}})
+
+
+ORDER = Order("7", "1@households.example", (("A", 3), ("B", 1)))
+FIRST = Shipment("7", "DHL", "PK1", (("A", 2),))
+SECOND = Shipment("7", "DHL", "PK2", (("A", 1), ("B", 1)))
+BOOK = OrderBook([ORDER], [ORDER], [FIRST, SECOND], [SECOND, FIRST])
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ({"in_erp": []}, "the ERP lacks"),
+        ({"in_erp": [ORDER, ORDER]}, "the ERP has an extra"),
+        ({"in_erp": [ORDER._replace(lines=(("A", 3),))]}, "the ERP lacks"),
+        ({"in_erp": [ORDER._replace(lines=(("A", 3), ("B", 1), ("B", 1)))]}, "the ERP lacks"),
+        ({"in_erp": [ORDER._replace(customer="2@households.example")]}, "the ERP lacks"),
+        ({"in_erp": [ORDER._replace(status="open")]}, "the ERP lacks"),
+        ({"in_shop": [FIRST]}, "the shop lacks"),
+        ({"in_shop": [FIRST, SECOND, SECOND]}, "the shop has an extra"),
+        ({"in_shop": [FIRST, SECOND._replace(tracking_number="PK1")]}, "the shop lacks"),
+        ({"in_shop": [FIRST, SECOND._replace(order="8")]}, "the shop lacks"),
+        ({"sent": [FIRST], "in_shop": [FIRST]}, "order 7 has shipped"),  # the ERP and the shop agree
+    ],
+)
+def test_any_fault_of_an_order_or_shipment_fails(change, words):
+    console = Console(file=io.StringIO(), markup=False, width=300)
+    assert print_orders(console, {"Shop": BOOK}, [ORDER.customer])
+    assert not print_orders(console, {"Shop": BOOK._replace(**change), "Other": BOOK}, [ORDER.customer])
+    assert f"Shop: {words}" in console.file.getvalue()
+
+
+@pytest.mark.parametrize("customers", [[], [ORDER.customer] * 2, [ORDER.customer, "2@households.example"]])
+def test_the_erp_must_have_each_buyer_once(customers):
+    assert not print_orders(Console(file=io.StringIO()), {"Shop": BOOK, "Other": BOOK}, customers)
+
+
+def test_the_warehouse_sends_a_large_order_in_two_parcels(tmp_path):
+    with closing(SQLiteErp(tmp_path)) as erp:
+        erp.load(dict.fromkeys("AB", Product("Tea", Decimal(2), 50)))
+        erp.db.executescript("""
+            INSERT INTO customers (id, email) VALUES (1, 'a@households.example');
+            INSERT INTO orders VALUES (1, 1, 'woo', '70', 'open'), (2, 1, 'woo', '71', 'open');
+            INSERT INTO order_lines VALUES (1, 1, 'A', 2, 2), (2, 1, 'B', 6, 2), (3, 2, 'A', 5, 2);
+        """)
+        warehouse = Warehouse(erp)
+        for _ in range(3):
+            warehouse.ship()
+        assert [(one.order, one.lines) for one in erp.shipments("woo")] == [
+            ("70", (("A", 2), ("B", 2))),
+            ("71", (("A", 5),)),
+            ("70", (("B", 4),)),
+        ]
+        assert erp.orders("woo")[0] == Order("70", "a@households.example", (("A", 2), ("B", 6)), "open")
+        assert erp.orders("shopify") == erp.shipments("shopify") == []
+
+
+def test_a_wait_ends_without_progress_and_a_log_shows_how_far_it_got(monkeypatch):
+    monkeypatch.setattr(narrator, "LOG_SECONDS", 0)
+    console = Console(file=io.StringIO(), force_terminal=False)
+    checks = [lambda: Standing("orders", 5, 0), lambda: Standing("products", 2000, 1)]
+    with narrator.Narrator(console).step("Settling") as advance:
+        assert wait_for(checks[:1], advance, lambda: None, hold=0, patience=0)
+        assert not wait_for(checks, advance, lambda: None, hold=0, patience=0)
+    assert "Settling: 1,999 of 2,000 products" in console.file.getvalue()
 
 
 @pytest.mark.parametrize("arguments", ["shop --lines 0", "shop --lines 5 --full", "--rows 5 shop", "shops"])
@@ -97,8 +168,11 @@ def test_a_small_slice(data, tmp_path):
         "have the zeros",
         "crdtsync hub undo --system erp",
         "have their prices back",
+        "CPU: the hub",
     ):
         assert words in output
+    assert re.search(r"The hub is started again. Shipments made meanwhile: [1-9]", output)
+    assert re.search(r"WooCommerce is back. Shipments made meanwhile: [1-9]", output)
     assert (tmp_path / "kept" / "hub.toml").exists()
 
 
@@ -127,6 +201,12 @@ def test_stay_leaves_work_and_traffic_until_interrupted(data, tmp_path):
 @pytest.mark.timeout(600)
 def test_the_default_slice(data, tmp_path):
     assert "3,000 lines" in demo(cwd=tmp_path)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_long_run_takes_a_share_of_the_orders_through_the_erp(data, tmp_path):
+    assert "whose number ends in 0 go to the ERP" in demo("--lines", 20_001, "--products", 300, cwd=tmp_path)
 
 
 @pytest.mark.long

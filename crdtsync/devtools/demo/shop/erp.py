@@ -1,117 +1,223 @@
-"""The demo's ERP: one table of products, in SQLite or PostgreSQL."""
+"""The demo's ERP: products, customers, orders and shipments, in SQLite or PostgreSQL."""
 
 from __future__ import annotations
 
 import secrets
 import sqlite3
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from crdtsync.devtools.demo.shop.groceries import Product
+from crdtsync.devtools.demo.shop.orders import Lines, Order, Shipment, lines_of
 from crdtsync.errors import ConfigError, EnvironmentFault
 
-COLUMNS = "sku TEXT PRIMARY KEY, name TEXT NOT NULL, list_price NUMERIC(10, 2) NOT NULL, stock INTEGER NOT NULL"
+# Nothing makes an order's reference unique: the comparison has to see an order that arrives twice.
+SCHEMA = """
+CREATE TABLE products (
+    sku TEXT PRIMARY KEY, name TEXT NOT NULL, list_price NUMERIC(10, 2) NOT NULL, stock INTEGER NOT NULL);
+CREATE TABLE customers (id {id}, email TEXT NOT NULL UNIQUE, first_name TEXT, last_name TEXT);
+CREATE TABLE orders (
+    id {id}, customer_id INTEGER NOT NULL REFERENCES customers (id),
+    shop TEXT NOT NULL, reference TEXT NOT NULL, status TEXT NOT NULL);
+CREATE TABLE order_lines (
+    id {id}, order_id INTEGER NOT NULL REFERENCES orders (id),
+    sku TEXT NOT NULL REFERENCES products (sku), quantity INTEGER NOT NULL, price NUMERIC(10, 2) NOT NULL);
+CREATE TABLE shipments (
+    id {id}, order_id INTEGER NOT NULL REFERENCES orders (id), carrier TEXT NOT NULL, tracking_number TEXT NOT NULL);
+CREATE TABLE shipment_lines (
+    id {id}, shipment_id INTEGER NOT NULL REFERENCES shipments (id),
+    line_id INTEGER NOT NULL REFERENCES order_lines (id), quantity INTEGER NOT NULL);
+CREATE INDEX lines_of_order ON order_lines (order_id);
+CREATE INDEX shipments_of_order ON shipments (order_id);
+CREATE INDEX lines_of_shipment ON shipment_lines (shipment_id);
+CREATE INDEX shipments_of_line ON shipment_lines (line_id)
+"""
+ORDERS = """
+SELECT o.id, o.reference, c.email, o.status, l.sku, l.quantity
+FROM orders o LEFT JOIN customers c ON c.id = o.customer_id LEFT JOIN order_lines l ON l.order_id = o.id
+WHERE o.shop = ? ORDER BY o.id
+"""
+SHIPMENTS = """
+SELECT s.id, o.reference, s.carrier, s.tracking_number, l.sku, part.quantity
+FROM shipments s JOIN orders o ON o.id = s.order_id
+    LEFT JOIN shipment_lines part ON part.shipment_id = s.id LEFT JOIN order_lines l ON l.id = part.line_id
+WHERE o.shop = ? ORDER BY s.id
+"""
+OPEN_LINES = """
+SELECT o.id, o.shop, EXISTS (SELECT 1 FROM shipments s WHERE s.order_id = o.id),
+    l.id, l.quantity - coalesce(sum(part.quantity), 0)
+FROM orders o JOIN order_lines l ON l.order_id = o.id LEFT JOIN shipment_lines part ON part.line_id = l.id
+GROUP BY o.id, l.id HAVING l.quantity > coalesce(sum(part.quantity), 0) ORDER BY o.id, l.id
+"""
 POSTGRES_READY = """
 SELECT current_setting('wal_level') = 'logical' AND (rolreplication OR rolsuper)
-    AND has_database_privilege(current_database(), 'CREATE') AND has_schema_privilege(current_schema(), 'CREATE')
+    AND has_database_privilege(current_database(), 'CREATE')
 FROM pg_roles WHERE rolname = current_user
 """
+
+
+class OpenOrder(NamedTuple):
+    id: int
+    shop: str
+    has_shipment: bool
+    units: dict[int, int]  # that are unshipped, by the id of their line
+
+
+class Parcel(NamedTuple):
+    order: int
+    carrier: str
+    tracking_number: str
+    units: dict[int, int]  # by the id of the order's line
 
 
 class Erp:
     """The ERP as its own application uses it: by plain SQL, with no knowledge of the hub."""
 
     label: str
-    table = "products"
-    mark = "?"
+    generated_id: str  # the type of such a column
+    mark: str  # of a parameter
     db: Any
     settings: dict[str, Any]  # of its table in the hub file
 
     def load(self, catalogue: Mapping[str, Product]) -> None:
+        for statement in SCHEMA.format(id=self.generated_id).split(";"):
+            self._run(statement)
         rows = [(sku, product.title, str(product.price), product.stock) for sku, product in catalogue.items()]
-        with self.db:
-            cursor = self.db.cursor()
-            cursor.execute(f"CREATE TABLE {self.table} ({COLUMNS})")
-            cursor.executemany(f"INSERT INTO {self.table} VALUES ({', '.join([self.mark] * 4)})", rows)
-
-    def edit(self, sku: str, *, price: Decimal) -> None:
-        with self.db:
-            statement = f"UPDATE {self.table} SET list_price = {self.mark} WHERE sku = {self.mark}"
-            self.db.cursor().execute(statement, (str(price), sku))
-
-    def zero_prices(self, up_to: int) -> None:
-        with self.db:
-            self.db.cursor().execute(f"UPDATE {self.table} SET list_price = 0 WHERE list_price <= {up_to}")
-
-    def require_unique_names(self, prefix: str, required: bool) -> None:
-        """Add or lift a rule that products whose SKU starts with `prefix` have different names."""
-        index = f"{self.table}_unique_name"
-        rule = f"CREATE UNIQUE INDEX {index} ON {self.table} (name) WHERE sku LIKE '{prefix}%'"
-        with self.db:
-            self.db.cursor().execute(rule if required else f"DROP INDEX {index}")
-
-    def products(self) -> dict[str, Product]:
-        with self.db:
-            cursor = self.db.cursor()
-            cursor.execute(f"SELECT sku, name, list_price, stock FROM {self.table}")
-            return {sku: Product(name, Decimal(str(price)), stock) for sku, name, price, stock in cursor}
+        self._run_for_each("INSERT INTO products VALUES (?, ?, ?, ?)", rows)
 
     def close(self) -> None:
         self.db.close()
 
+    # -- products
+
+    def products(self) -> dict[str, Product]:
+        rows = self._run("SELECT sku, name, list_price, stock FROM products")
+        return {sku: Product(name, Decimal(str(price)), stock) for sku, name, price, stock in rows}
+
+    def set_prices(self, prices: Mapping[str, Decimal]) -> None:
+        """In one transaction."""
+        rows = [(str(price), sku) for sku, price in prices.items()]
+        self._run_for_each("UPDATE products SET list_price = ? WHERE sku = ?", rows)
+
+    def edit(self, sku: str, *, price: Decimal) -> None:
+        self.set_prices({sku: price})
+
+    def require_unique_names(self, prefix: str, required: bool) -> None:
+        """Add or lift a rule that products whose SKU starts with `prefix` have different names."""
+        rule = f"CREATE UNIQUE INDEX unique_name ON products (name) WHERE substr(sku, 1, {len(prefix)}) = '{prefix}'"
+        self._run(rule if required else "DROP INDEX unique_name")
+
+    # -- orders
+
+    def customers(self) -> list[str]:
+        """Their email addresses."""
+        return [email for (email,) in self._run("SELECT email FROM customers")]
+
+    def orders(self, shop: str) -> list[Order]:
+        return [
+            Order(reference, email, _lines(rows), status)
+            for (_, reference, email, status), rows in groupby(self._run(ORDERS, shop), itemgetter(0, 1, 2, 3))
+        ]
+
+    def shipments(self, shop: str) -> list[Shipment]:
+        return [
+            Shipment(reference, carrier, number, _lines(rows))
+            for (_, reference, carrier, number), rows in groupby(self._run(SHIPMENTS, shop), itemgetter(0, 1, 2, 3))
+        ]
+
+    def open_orders(self) -> list[OpenOrder]:
+        return [
+            OpenOrder(order, shop, bool(has_shipment), {line: units for *_, line, units in rows})
+            for (order, shop, has_shipment), rows in groupby(self._run(OPEN_LINES), itemgetter(0, 1, 2))
+        ]
+
+    def add_shipments(self, parcels: Iterable[Parcel]) -> None:
+        """In one transaction."""
+        head = "INSERT INTO shipments (order_id, carrier, tracking_number) VALUES (?, ?, ?) RETURNING id"
+        line = "INSERT INTO shipment_lines (shipment_id, line_id, quantity) VALUES (?, ?, ?)"
+        with self.db:
+            cursor = self.db.cursor()
+            for order, carrier, tracking_number, units in parcels:
+                cursor.execute(self._marked(head), (order, carrier, tracking_number))
+                [(shipment,)] = cursor.fetchall()
+                cursor.executemany(self._marked(line), [(shipment, *each) for each in units.items()])
+
+    # -- SQL
+
+    def _run(self, statement: str, *parameters: Any) -> list[Any]:
+        with self.db:
+            cursor = self.db.cursor()
+            cursor.execute(self._marked(statement), parameters)
+            return list(cursor) if cursor.description else []
+
+    def _run_for_each(self, statement: str, rows: Sequence[Sequence[Any]]) -> None:
+        with self.db:
+            self.db.cursor().executemany(self._marked(statement), rows)
+
+    def _marked(self, statement: str) -> str:
+        return statement.replace("?", self.mark)
+
+
+def _lines(rows: Iterable[Any]) -> Lines:
+    """Of an outer join that ends with the SKU and the quantity."""
+    return lines_of((sku, quantity) for *_, sku, quantity in rows if sku is not None)
+
 
 class SQLiteErp(Erp):
     label = "ERP (SQLite)"
+    generated_id = "INTEGER PRIMARY KEY AUTOINCREMENT"
+    mark = "?"
 
     def __init__(self, folder: Path) -> None:
-        self.settings = {"type": "sqlite", "path": "erp.db"}
+        self.settings = {"type": "sqlite", "path": "erp.db", "check_interval": "100ms"}
         self.db = sqlite3.connect(folder / "erp.db", timeout=60)
         self.db.execute("PRAGMA journal_mode = WAL")
+        self.db.execute("PRAGMA foreign_keys = ON")
 
 
 class PostgresErp(Erp):
-    """Its table, publication and replication slot share a new name, and are dropped at the end."""
+    """Its schema, publication and replication slot share a new name, and are dropped at the end."""
 
     label = "ERP (PostgreSQL)"
+    generated_id = "INTEGER GENERATED BY DEFAULT AS IDENTITY PRIMARY KEY"
     mark = "%s"
 
     def __init__(self, dsn: str) -> None:
         import psycopg2
+        from psycopg2.extensions import make_dsn, parse_dsn
 
         from crdtsync.hub.connectors.postgres.settings import Settings
 
-        self.table = f"crdtsync_demo_{secrets.token_hex(4)}"
-        self.settings = {"type": "postgres", "dsn": dsn, "slot": self.table, "publication": self.table}
+        self._name = f"crdtsync_demo_{secrets.token_hex(4)}"
         try:
             Settings(dsn=dsn)
+            dsn = make_dsn(dsn, options=f"{parse_dsn(dsn).get('options', '')} -c search_path={self._name}".strip())
             self.db = psycopg2.connect(dsn, connect_timeout=10)
         except ValueError as error:
             raise ConfigError(f"--postgres: {str(error).partition(', or set')[0]}", changed="") from None
         except psycopg2.Error as error:
             raise EnvironmentFault(f"Cannot connect to PostgreSQL: {str(error).splitlines()[0]}.", changed="") from None
+        self.settings = {"type": "postgres", "dsn": dsn, "slot": self._name, "publication": self._name}
         if not self._run(POSTGRES_READY)[0][0]:
             self.db.close()
-            hint = "It needs wal_level = logical, and a user with REPLICATION and CREATE on the database and schema."
+            hint = "It needs wal_level = logical, and a user with REPLICATION and CREATE on the database."
             raise EnvironmentFault("This PostgreSQL cannot be used for the demo.", hint=hint, changed="")
 
-    def _run(self, statement: str) -> list[Any]:
-        with self.db:
-            cursor = self.db.cursor()
-            cursor.execute(statement)
-            return list(cursor) if cursor.description else []
-
     def load(self, catalogue: Mapping[str, Product]) -> None:
+        self._run(f"CREATE SCHEMA {self._name}")
         super().load(catalogue)
-        self._run(f"ALTER TABLE {self.table} REPLICA IDENTITY FULL")
+        self._run("ALTER TABLE products REPLICA IDENTITY FULL")
 
     def close(self) -> None:
-        slot = f"FROM pg_replication_slots WHERE slot_name = '{self.table}'"
+        slot = f"FROM pg_replication_slots WHERE slot_name = '{self._name}'"
         deadline = time.monotonic() + 10
         while self._run(f"SELECT 1 {slot} AND active") and time.monotonic() < deadline:
             time.sleep(0.1)  # the server notices the hub's end a moment later
-        self._run(f"DROP PUBLICATION IF EXISTS {self.table}; DROP TABLE IF EXISTS {self.table}")
+        self._run(f"DROP PUBLICATION IF EXISTS {self._name}; DROP SCHEMA IF EXISTS {self._name} CASCADE")
         self._run(f"SELECT pg_drop_replication_slot(slot_name) {slot}")
         super().close()

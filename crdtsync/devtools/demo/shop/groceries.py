@@ -19,7 +19,8 @@ import pyarrow.parquet as pq
 from crdtsync.errors import EnvironmentFault
 
 FUEL = "GASOLINE-REG UNLEADED"  # its quantities are not units
-COLUMNS = ["store_id", "basket_id", "product_id", "quantity", "sales_value", "retail_disc"]
+BASKET_COLUMNS = ["store_id", "basket_id", "household_id", "product_id", "quantity"]
+SUMMED = ["quantity", "sales_value", "retail_disc"]
 RISES = {"erp": Decimal("0.30"), "shopify": Decimal("0.20"), "woo": Decimal("0.10")}
 EDITED = 30  # best sellers whose price and title are edited
 
@@ -33,6 +34,7 @@ class Product(NamedTuple):
 class Basket(NamedTuple):
     id: str
     store: int
+    household: int
     units: dict[str, int]  # by SKU; without lines whose quantity is 0
     lines: int
 
@@ -55,13 +57,13 @@ class Groceries:
     def __init__(self, lines: int | None, best: int | None) -> None:
         products = pq.read_table(data_file("products"), columns=["product_id", "product_type", "package_size"])
         fuel = products.filter(pc.field("product_type") == FUEL)["product_id"]
-        sales = pq.read_table(data_file("transactions"), columns=COLUMNS)
+        sales = pq.read_table(data_file("transactions"), columns=list(dict.fromkeys(BASKET_COLUMNS + SUMMED)))
         sales = sales.filter(~pc.field("product_id").isin(fuel))
         counts = sales.group_by("product_id").aggregate([([], "count_all")])
         chosen = counts.sort_by([("count_all", "descending"), ("product_id", "ascending")]).slice(0, best)
         self.sales = sales.filter(pc.field("product_id").isin(chosen["product_id"])).slice(0, lines)
         self.lines: int = self.sales.num_rows
-        totals = self.sales.group_by("product_id").aggregate([(name, "sum") for name in COLUMNS[3:]])
+        totals = self.sales.group_by("product_id").aggregate([(name, "sum") for name in SUMMED])
         rows = totals.join(products, "product_id").sort_by(
             [("quantity_sum", "descending"), ("product_id", "ascending")]
         )
@@ -69,13 +71,14 @@ class Groceries:
         self.catalogue = {str(row["product_id"]): _opening(row) for row in _rows(rows)}
 
     def baskets(self) -> Iterator[Basket]:
-        rows = enumerate(_rows(self.sales.select(COLUMNS[:4])))
+        rows = enumerate(_rows(self.sales.select(BASKET_COLUMNS)))
         for (store, basket), group in groupby(rows, lambda line: (line[1]["store_id"], line[1]["basket_id"])):
             lines, units = list(group), dict[str, int]()
             for _, row in lines:
                 if row["quantity"]:
                     units[str(row["product_id"])] = units.get(str(row["product_id"]), 0) + row["quantity"]
-            yield Basket(f"{basket}-{lines[0][0]}", store, units, len(lines))  # a basket's lines can be apart
+            number, first = lines[0]  # the number is in the id, because a basket's lines can be apart
+            yield Basket(f"{basket}-{number}", store, first["household_id"], units, len(lines))
 
     def price_edits(self) -> dict[str, dict[str, Decimal]]:
         """SKU -> system -> new price.  Every other product is edited in the shops only."""

@@ -1,8 +1,7 @@
-"""The demo's hub file, and the hub as a `crdtsync start` process that can be killed."""
+"""The hub as a `crdtsync start` process that can be killed."""
 
 from __future__ import annotations
 
-import json
 import socket
 import subprocess
 import sys
@@ -13,43 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.devtools.demo.process import STOP_TIMEOUT, environment
+from crdtsync.devtools.demo.shop.hub_file import hub_file
+from crdtsync.devtools.demo.shop.scale import Scale
 from crdtsync.errors import EnvironmentFault
 
-HUB_FILE = """\
-[hub]
-listen = "{listen}"
-
-[entities.product.fields]
-title = "manual"
-price = {{ merge = "rank", order = ["erp", "shopify", "woo"], type = "decimal", review_above = {review}, priority = 1 }}
-stock = {{ merge = "ledger", min = 0 }}
-
-{systems}
-[[flows]]
-system = "erp"
-entity = "product"
-direction = "both"
-resource = "{table}"
-key = "sku"
-map = {{ title = "name", price = "list_price", stock = "stock" }}
-"""
-SHOP_FLOWS = """
-[[flows]]
-system = "{shop}"
-entity = "product"
-direction = "both"
-resource = "products"
-
-[[flows]]
-system = "{shop}"
-entity = "product"
-direction = "in"
-resource = "orders"
-movements = "stock"
-"""
-SHOPS = ("shopify", "woo")
-REVIEW_ABOVE = 50  # a larger change of a price waits for a person
-START_SECONDS = 120
 STILL_QUEUED = 3  # the exit code of a command whose request the hub has not finished
 KEPT = ("CRDTSYNC_KERNELS", "CRDTSYNC_PURE")
 
@@ -57,21 +23,24 @@ KEPT = ("CRDTSYNC_KERNELS", "CRDTSYNC_PURE")
 class HubProcess:
     """It keeps its directory and its ports over restarts."""
 
-    def __init__(self, folder: Path, systems: Mapping[str, Mapping[str, Any]], table: str) -> None:
+    def __init__(self, folder: Path, systems: Mapping[str, Mapping[str, Any]], scale: Scale) -> None:
         self.folder, self.log = folder, folder / "hub.log"
         self.peers, self.webhooks, self.programs, self.http = _free_addresses(4)
         self.process: subprocess.Popen[bytes] | None = None
         self.environment = {  # settings meant for another node, such as CRDTSYNC_JOIN, must not reach this one
             name: value for name, value in environment().items() if not name.startswith("CRDTSYNC_") or name in KEPT
         }
-        tables = "\n".join(self._table(name, settings) for name, settings in systems.items())
-        text = HUB_FILE.format(listen=self.webhooks, systems=tables, table=table, review=REVIEW_ABOVE)
-        (folder / "hub.toml").write_text(text + "".join(SHOP_FLOWS.format(shop=shop) for shop in SHOPS))
+        self.environment |= {f"CRDTSYNC_{name.upper()}": str(value) for name, value in scale.node_settings.items()}
+        self._start_seconds = 2 * scale.patience  # after a kill it checks all its data
+        systems = {name: self._without_dsn(settings) for name, settings in systems.items()}
+        (folder / "hub.toml").write_text(hub_file(self.webhooks, systems, scale))
 
-    def _table(self, name: str, settings: Mapping[str, Any]) -> str:
-        if "dsn" in settings:  # it may have a password, which stays out of the file
-            self.environment["ERP_DSN"], settings = settings["dsn"], {**settings, "dsn": "${ERP_DSN}"}
-        return f"[systems.{name}]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
+    def _without_dsn(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
+        """It may have a password, so the hub gets it from its environment."""
+        if "dsn" not in settings:
+            return settings
+        self.environment["ERP_DSN"] = settings["dsn"]
+        return {**settings, "dsn": "${ERP_DSN}"}
 
     def start(self) -> None:
         """Returns once it receives webhooks.  Raises EnvironmentFault."""
@@ -85,11 +54,11 @@ class HubProcess:
                 stdout=log,
                 stderr=log,
             )
-        deadline = time.monotonic() + START_SECONDS
+        deadline = time.monotonic() + self._start_seconds
         while not self._listening():
             self.check()
             if time.monotonic() > deadline:
-                raise self._fault(f"The hub did not start within {START_SECONDS} seconds.")
+                raise self._fault(f"The hub did not start within {self._start_seconds} seconds.")
             time.sleep(0.1)
 
     def command(self, *arguments: str) -> list[str]:

@@ -9,8 +9,9 @@ from decimal import Decimal
 
 from rich.console import Console
 
-from crdtsync.devtools.demo.shop.hub import SHOPS
-from crdtsync.devtools.demo.shop.scenario import PATIENCE, WEBHOOKS_PENDING_MAX, Scenario
+import crdtsync
+from crdtsync.devtools.demo.shop.hub_file import SHOPS
+from crdtsync.devtools.demo.shop.scenario import WEBHOOKS_PENDING_MAX, Scenario
 from crdtsync.hub.operations import actions, status
 from crdtsync.hub.operations.reading import wait_until
 from crdtsync.hub.state import State
@@ -22,23 +23,26 @@ NEW = "NEW-"  # how the SKUs of invented products start
 
 def stay_open(scenario: Scenario, console: Console) -> None:
     """Returns on Ctrl-C."""
-    store, address = State(scenario.tills[0].node), scenario.hub.http
     try:
         console.print("\nMaking some work for an operator.")
-        for shop in (scenario.shopify, scenario.woo):
-            shop.faults()
-        _open_conflicts(scenario, store)
-        _refuse_a_product(scenario, store)
-        waiting = "Open conflicts: {open_conflicts}. Dead letters: {dead_letters}.".format(**status.queue_sizes(store))
+        for shop in scenario.shops:
+            shop.stand_in.faults()
+        with crdtsync.connect(scenario.hub.programs) as client:
+            store = State(client)
+            _open_conflicts(scenario, store)
+            _refuse_a_product(scenario, store)
+            waiting = "Open conflicts: {open_conflicts}. Dead letters: {dead_letters}.".format(
+                **status.queue_sizes(store)
+            )
         console.print(f"{waiting} Sales go on until you press Ctrl-C.")
-        console.print(f"Console: http://{address}/", style="bold")
+        console.print(f"Console: http://{scenario.hub.http}/", style="bold")
         _sell_for_ever(scenario)
     except KeyboardInterrupt:
         console.print("\nStopping.")
 
 
 def _wait(scenario: Scenario, condition: Callable[[], bool]) -> None:
-    wait_until(condition, time.monotonic() + PATIENCE)
+    wait_until(condition, time.monotonic() + scenario.scale.patience)
     scenario.hub.check()
 
 
@@ -54,8 +58,8 @@ def _open_conflicts(scenario: Scenario, store: State) -> None:
 
     _wait(scenario, paused)
     for sku, product in best[:2]:
-        scenario.shopify.edit(sku, title=f"{product.title}, family size")
-        scenario.woo.edit(sku, title=f"{product.title}, special offer")
+        scenario.shopify.stand_in.edit(sku, title=f"{product.title}, family size")
+        scenario.woo.stand_in.edit(sku, title=f"{product.title}, special offer")
     for name in SHOPS:
         actions.resume(store, name)
     sku, product = best[-1]
@@ -88,5 +92,5 @@ def _sell_for_ever(scenario: Scenario) -> None:
                     stock.post(f"delivery:{basket.id}", units + 2 * STOCK_MIN)
             if scenario.pending_webhooks < WEBHOOKS_PENDING_MAX:
                 scenario.sell(basket)
-            scenario.hub.check()
+            scenario.keep_working()
             time.sleep(SECONDS_PER_BASKET)

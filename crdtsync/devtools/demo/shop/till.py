@@ -4,18 +4,23 @@ from __future__ import annotations
 
 from decimal import Decimal
 from pathlib import Path
+from typing import Any
 
 import crdtsync
 from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.demo.shop.groceries import Basket, Product
 
+RECORDS = "default"  # the bucket; a till has no use for the hub's inbox and event log, which are in another
+
 
 class Till:
-    def __init__(self, name: str, folder: Path, join: str, network: ProxyNetwork) -> None:
+    def __init__(self, name: str, folder: Path, join: str, network: ProxyNetwork, **settings: Any) -> None:
         """All its traffic goes through `network`, which can cut it."""
-        self.name = name
+        self.name = self.label = name
         proxy = network.outbound_address(name)
-        self.node = crdtsync.open(folder / name, name=name, role="edge", join=[join], connect_proxy=proxy)
+        self.node = crdtsync.open(
+            folder / name, name=name, role="edge", join=[join], buckets=[RECORDS], connect_proxy=proxy, **settings
+        )
 
     def sell(self, basket: Basket) -> None:
         with self.node.batch():
