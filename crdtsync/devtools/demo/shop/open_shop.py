@@ -18,7 +18,7 @@ from crdtsync.hub.state import State
 
 SECONDS_PER_BASKET = 1
 STOCK_MIN = 50  # a till books a delivery before the stock falls below this
-NEW = "NEW-"  # how the SKUs of invented products start
+NEW_SKU = "NEW-1"
 
 
 def stay_open(scenario: Scenario, console: Console) -> None:
@@ -70,16 +70,15 @@ def _open_conflicts(scenario: Scenario, store: State) -> None:
 def _refuse_a_product(scenario: Scenario, store: State) -> None:
     """The ERP refuses a new product under a rule that is then lifted, so that a replay succeeds."""
     before = status.queue_sizes(store)["dead_letters"]
-    scenario.erp.require_unique_names(NEW, True)
+    scenario.erp.refuse_product(NEW_SKU, True)
     node = scenario.tills[0].node
-    for number, price in enumerate((Decimal(25), Decimal(50)), 1):
-        with node.batch():
-            product = node.map(f"product:{NEW}{number}")
-            product.lwwregister("title").set("Gift basket")
-            product.lwwregister("price").set(price)
-            product.ledger("stock").count(20)
+    with node.batch():
+        product = node.map(f"product:{NEW_SKU}")
+        product.lwwregister("title").set("Gift basket")
+        product.lwwregister("price").set(Decimal(25))
+        product.ledger("stock").count(20)
     _wait(scenario, lambda: status.queue_sizes(store)["dead_letters"] > before)
-    scenario.erp.require_unique_names(NEW, False)
+    scenario.erp.refuse_product(NEW_SKU, False)
 
 
 def _sell_for_ever(scenario: Scenario) -> None:
