@@ -147,7 +147,9 @@ def test_a_poll_finds_a_move_that_left_the_order_unchanged(shop, connect):
     connector = connect(MOVEMENTS)
     position = start(connector)
     shop.move(order, {"A": 2}, annex)
-    assert [units(event) for event in events(connector.poll(position))] == [{"A": 1}]
+    (event,) = events(connector.poll(position))
+    assert units(event) == {"A": 1}
+    assert event.time > shop._shop.orders[order].fulfillment_orders[0].updated + 0.99  # after a count in that second
 
 
 def test_the_restock_of_an_order_that_the_app_cannot_see_is_reported(shop, connect):
@@ -273,7 +275,7 @@ def test_a_hub_keeps_two_locations_in_step(hub, shop, systems):
     running.node.map("product:A").ledger("stock_annex").post("delivery", 4)
     settled(9, 21)
     shop.hold("A", 6, location=annex)
-    erp.put("A", "products", stock_annex=30)
+    running.node.map("product:A").ledger("stock_annex").post("second delivery", 9)
     until(lambda: shop.levels("A") == {1001: 9, annex: 24}, SECONDS)
     assert not list(running.node.keys("~hub/dead/"))
 

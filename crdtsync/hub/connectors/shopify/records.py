@@ -30,6 +30,7 @@ WRITABLE = (*PRODUCT_FIELDS, *VARIANT_FIELDS, "tags", "stock")
 CUSTOMER_FIELDS = {"email": "email", "first_name": "firstName", "last_name": "lastName", "phone": "phone"}
 HELD = ("reserved", "damaged", "safety_stock", "quality_control")  # on hand, but neither sold nor for sale
 QUANTITIES = ("available", *HELD)
+END_OF_SECOND = 0.999
 
 
 @dataclass(frozen=True)
@@ -66,7 +67,7 @@ def moment(time: str) -> datetime:
 
 def end_of_second(time: str) -> datetime:
     """When a movement counts: a stock-take in the same second must not hide it."""
-    return moment(time) + timedelta(milliseconds=999)
+    return moment(time) + timedelta(seconds=END_OF_SECOND)
 
 
 def seconds(*times: str | None) -> int:

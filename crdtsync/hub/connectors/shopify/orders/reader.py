@@ -12,6 +12,7 @@ from crdtsync.hub.connectors.shopify.installation import Installation
 from crdtsync.hub.connectors.shopify.orders import queries, rest_shape
 from crdtsync.hub.connectors.shopify.orders.events import order_event
 from crdtsync.hub.connectors.shopify.orders.queries import OrderQueries, OrderShape
+from crdtsync.hub.connectors.shopify.records import END_OF_SECOND
 from crdtsync.hub.connectors.shopify.usage import Usage
 
 _queries_for = lru_cache(maxsize=32)(OrderQueries)
@@ -65,6 +66,8 @@ class OrderReader:
             event = order_event(rest_shape.order(node, own, returns.get(node["id"], [])), self._usage, self._location)
             if asked.shape.metafields:
                 event.data["metafields"] = metafields.read(node, asked.shape.metafields)
+            if self._usage.movements and event.time:  # a stock-take in the same second must not hide the change
+                event.time += END_OF_SECOND
             event.current = True
             events.append(event)
         return events
