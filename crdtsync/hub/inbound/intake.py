@@ -51,7 +51,6 @@ class Intake:
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._documents.flows
         ]
-        self._page_size = DOCUMENTS_AT_ONCE if self._documents.flows else EVENTS_AT_ONCE
         self._accounts = {route.flow.name: Accounts(route) for route in self.routes if route.offers}
         self._quarantine = Quarantine(pipeline, system)
         self._reporter = Reporter(pipeline, system)
@@ -64,9 +63,10 @@ class Intake:
             self._quarantine.check_room()
             if not origin.baseline:
                 events = self.gaps.screen(events)
-        for start in range(0, max(len(events), 1), self._page_size):
-            page = events[start : start + self._page_size]
-            last_rows = rows if start + self._page_size >= len(events) else None
+        size = DOCUMENTS_AT_ONCE if self._documents.takes_any(events) else EVENTS_AT_ONCE
+        for start in range(0, max(len(events), 1), size):
+            page = events[start : start + size]
+            last_rows = rows if start + size >= len(events) else None
             try:
                 self._apply_page(page, origin, last_rows)
             except (*REFUSED, *EXTREME):
