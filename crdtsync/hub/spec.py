@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, ClassVar, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -26,6 +26,10 @@ FieldType = Literal["", "string", "integer", "float", "decimal", "boolean", "dat
 
 class Table(Struct, forbid_unknown_fields=True):
     """Base of every table in a hub file, a connector's settings included."""
+
+    # Of a connector's options: those that were added after a release.  While they have their defaults, a flow counts as
+    # unchanged, so that an upgrade does not read and deliver it again.
+    later_keys: ClassVar[tuple[str, ...]] = ()
 
 
 class Retention(Table):

@@ -9,6 +9,8 @@ import pytest
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub import load, parse
+from crdtsync.hub.config.routes import options_that_count
+from crdtsync.hub.connectors import connector_class
 
 ROOT = Path(__file__).parent.parent.parent
 FILE = """\
@@ -114,3 +116,22 @@ def test_a_flow_in_an_inline_array_has_its_own_line():
 """
     with pytest.raises(ConfigError, match=r"^hub.toml:3: `direction`"):
         parse(flows + FILE.partition("[[flows]]")[0])
+
+
+@pytest.mark.parametrize(
+    ("type", "released"),
+    [
+        ("woocommerce", "manage_stock history"),
+        ("shopify", "bulk"),
+        (
+            "http",
+            "path format updated_field deleted_when records since_param since_format overlap paging next page_param",
+        ),
+    ],
+)
+def test_options_that_came_after_the_release_leave_a_flow_unchanged(type, released):
+    """Otherwise an upgrade reads and delivers every flow of that connector again."""
+    options = connector_class(type).Options
+    assert list(options_that_count(options())) == released.split()
+    later = options.later_keys[0]
+    assert later in options_that_count(options(**{later: not getattr(options(), later)}))

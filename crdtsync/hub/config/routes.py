@@ -15,7 +15,7 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.offers import Offer, offers_of
 from crdtsync.hub.pii import Cipher
-from crdtsync.hub.spec import Flow, HubConfig, location_field
+from crdtsync.hub.spec import Flow, HubConfig, Table, location_field
 
 
 @dataclass
@@ -102,6 +102,13 @@ def _policies(config: HubConfig, flow: Flow) -> dict[str, str]:
     return policies if flow.deletes else {**policies, EXISTS: NO_DELETES}
 
 
+def options_that_count(options: Table) -> dict[str, object]:
+    """A flow's options as its fingerprint has them; see `Table.later_keys`."""
+    later = (each for each in msgspec.structs.fields(options) if each.name in getattr(options, "later_keys", ()))
+    unset = {each.encode_name for each in later if getattr(options, each.name) == each.default}
+    return {key: value for key, value in msgspec.to_builtins(options, enc_hook=str).items() if key not in unset}
+
+
 def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
     if flow.deliver == "changes":  # with another `map` or `when` it goes on where it was, so that it skips no change
         return state.digest(flow.entity, flow.system, flow.deliver, flow.dry_run)[:8]
@@ -118,5 +125,5 @@ def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
     shape += [msgspec.to_builtins(flow.sells)] if flow.sells else []
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
     fields = ["*"] if flow.all_columns else fields
-    options = msgspec.to_builtins(flow.options, enc_hook=str)
+    options = options_that_count(flow.options)
     return state.digest(flow.entity, flow.system, shape, fields, options, flow.pii, flow.dry_run, two_way)[:8]

@@ -63,6 +63,8 @@ class HttpSettings(Table, kw_only=True):
 
 
 class HttpOptions(Table, kw_only=True):
+    later_keys = ("complete",)
+
     path: Annotated[str, about("Appended to `url`, and may have a query. It turns on polling for an inbound flow.")] = (
         ""
     )

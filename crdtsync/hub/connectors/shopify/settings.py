@@ -93,6 +93,8 @@ class Settings(Table, kw_only=True):
 
 
 class Options(Table, kw_only=True):
+    later_keys = ("notify_customer", "restock", "refund")
+
     bulk: Annotated[
         bool | None,
         about(

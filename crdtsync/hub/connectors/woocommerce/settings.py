@@ -66,6 +66,8 @@ class Settings(Table, kw_only=True):
 
 
 class Options(Table, kw_only=True):
+    later_keys = ("variation_names", "notify_customer", "complete", "capture", "refund", "restock")
+
     manage_stock: Annotated[
         bool,
         about(
