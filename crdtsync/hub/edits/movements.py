@@ -218,7 +218,7 @@ class MovementReader:
     def _booked_key(self, work: Work, line: Line, booked: dict[str, str], lines: Lines, when: Time) -> str | None:
         """The record of a line that has been booked, whichever key the document gives it now."""
         key = booked.get(line.id)
-        if key is None or self._records.has_other_product(work, line, key):
+        if key is None or (key != line.key and self._records.has_other_product(work, line, key)):
             return None
         if not is_deleted(work.record(self._flow.entity, key)):
             return key

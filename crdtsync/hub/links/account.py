@@ -11,13 +11,15 @@ The structs are stored as lists of their fields, so only append.
 from __future__ import annotations
 
 import math
+from functools import reduce
 from typing import Any, Literal, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 DIFFERENCES_MAX = 16
-DOUBTS_MAX = 64
+ESTIMATES = 3  # that a product which never rests needs for a verdict
+DOUBT_SECONDS = 900  # for which a doubt lasts on a product that never rests
 SECOND = 1.0  # shops date their changes in whole seconds
 
 Outcome = Literal["correct", "adjust", "conflict"]
@@ -31,6 +33,7 @@ class Difference(Struct, array_like=True, gc=False):
     at: float  # when it arose.  A later count supersedes it
     is_order: bool = False
     is_late: bool = False  # an order whose change of the level has been judged already
+    is_read: bool = False  # an order that a fresh read of the level has followed, at `seen`
 
 
 class Verdict(Struct, array_like=True, gc=False):
@@ -41,6 +44,15 @@ class Verdict(Struct, array_like=True, gc=False):
     seen: float
     at: float
     time: float
+
+
+class Doubt(Struct, array_like=True, gc=False):
+    """How far the shop's level may differ through the hub's own doing, as after a lost answer."""
+
+    lowest: int
+    highest: int
+    since: float
+    stirred: float  # when the account last changed.  Until that is past, a sale may hide the difference
 
 
 class Lasting(NamedTuple):
@@ -64,11 +76,12 @@ class Account(Struct, array_like=True):
     opened_until: float
     changed_at: float = 0  # the shop's time of the level that was last seen
     differences: list[Difference] = []  # oldest first
-    doubts: list[int] = []  # each amount by which `expected` may be off, as after a lost answer
-    doubted_at: float = 0
+    doubt: Doubt | None = None
     disputed: int = 0  # the difference that waits for a person
     conflict: str = ""  # its id
     verdict: Verdict | None = None
+    estimates: list[int] = []  # of the difference, from successive waits during which the product sold
+    moved_at: float = 0  # when the hub last saw the level change
 
     @property
     def unexplained(self) -> int:
@@ -84,7 +97,7 @@ class Account(Struct, array_like=True):
         """Infinite if there is nothing to judge."""
         if self.differences:
             return self.differences[0].seen
-        return self.doubted_at if self.doubts else math.inf
+        return self.doubt.stirred if self.doubt else math.inf
 
     # -- what happens in the shop
 
@@ -93,7 +106,8 @@ class Account(Struct, array_like=True):
         if not (amount := level - self.level):
             return False
         at = min(now, changed_at + SECOND) if changed_at > self.changed_at else now
-        self.changed_at, last = changed_at, self.differences[-1:]
+        self._stir(now)
+        self.changed_at, self.moved_at, last = changed_at, now, self.differences[-1:]
         if last and last[0].amount == -amount:
             self.differences.pop()
         else:
@@ -108,10 +122,11 @@ class Account(Struct, array_like=True):
         if at < self.opened_from:
             return False
         if at < self.opened_until:
-            self.doubt(-amount, now)
+            self.add_doubt(-amount, now)
+        self._stir(now)
         self.expected += amount
         for each in self.differences:
-            if each.amount * amount > 0 and each.seen + SECOND > since:
+            if not each.is_order and each.amount * amount > 0 and each.seen + SECOND > since:
                 explained = _towards_zero(each.amount, amount)
                 each.amount, amount = each.amount - explained, amount - explained
         self.differences = [each for each in self.differences if each.amount]
@@ -121,12 +136,16 @@ class Account(Struct, array_like=True):
         self._add(Difference(-amount, now, at, is_order=True))
         return True
 
+    def _stir(self, now: float) -> None:
+        if self.doubt is not None:
+            self.doubt.stirred = now
+
     def _add(self, difference: Difference) -> None:
         differences = self.differences
         if difference.amount:
             differences.append(difference)
         if not self.unexplained:
-            self.differences, self.disputed = [], 0
+            self.differences, self.disputed, self.estimates = [], 0, []
         elif len(differences) > DIFFERENCES_MAX:  # joining two only postpones the earlier
             place = min(range(DIFFERENCES_MAX), key=lambda n: differences[n + 1].seen - differences[n].seen)
             earlier, later = differences[place : place + 2]
@@ -141,42 +160,85 @@ class Account(Struct, array_like=True):
         if target == self.expected:
             return level
         # Only goods that the shop has gained since the last count can justify more than the ledger has.
-        gained = sum(each.amount for each in self.differences if not each.is_order and each.at > counted_at)
+        recent = (each for each in self.differences if each.at > counted_at)
+        gained = sum(min(each.amount, 0) if each.is_order else each.amount for each in recent)
         gained += self.disputed if self.verdict and self.verdict.at > counted_at else 0
         if level == target and not gained:
             return level
         wanted = min(level + target - self.expected, target + max(gained, 0))
+        if self.doubt is not None and wanted > max(level, target):
+            wanted = max(level, target, wanted - self.doubt.highest)
         return wanted if least is None else max(wanted, min(level, least))
 
-    def doubt(self, amount: int, now: float) -> None:
+    def add_doubt(self, amount: int, now: float) -> None:
         """The shop may differ by this amount through the hub's own doing.  That is never booked as an adjustment."""
-        sums = {*self.doubts, amount, *(each + amount for each in self.doubts)} - {0}
-        self.doubts, self.doubted_at = sorted(sums, key=abs)[:DOUBTS_MAX], now
+        lowest, highest = (self.doubt.lowest, self.doubt.highest) if self.doubt else (0, 0)
+        self.doubt = Doubt(lowest + min(amount, 0), highest + max(amount, 0), now, now)
+
+    def _is_doubtful(self, amount: int, seen: float, until: float) -> bool:
+        """For an amount that has lasted.  What it matches of the doubt is used up."""
+        if (doubt := self.doubt) is None or seen > doubt.since + DOUBT_SECONDS:
+            self.doubt = None
+            return False
+        if is_doubtful := doubt.lowest <= amount <= doubt.highest:
+            doubt.lowest, doubt.highest = doubt.lowest - min(amount, 0), doubt.highest - max(amount, 0)
+        if not self.differences and doubt.stirred <= until:
+            self.doubt = None
+        return is_doubtful
 
     # -- judging
 
-    def take_lasting(self, until: float, counted_at: float) -> Lasting | None:
+    def take_lasting(self, until: float, counted_at: float, now: float) -> Lasting | None:
         """Accept the part of the difference that was seen by `until`, and has been there ever since.
 
-        It becomes due, and so is corrected unless the caller books or disputes it.
+        It becomes due, and so is corrected unless the caller books or disputes it.  The level has just been read.
         """
-        count = next((n for n, each in enumerate(self.differences) if each.seen > until), len(self.differences))
-        old, young = self.differences[:count], self.differences[count:]
-        total = amount = running = sum(each.amount for each in old)
-        for each in young:
-            running += each.amount
-            amount = _towards_zero(amount, running)
-        is_doubtful = not {amount, total}.isdisjoint(self.doubts)
+        old, young = self._split(until, now)
+        total = sum(each.amount for each in old)
+        # An order that was read late belongs to its own time, and may offset what was seen then.
+        by_own_time = sorted(young, key=lambda each: not (each.is_order and each.at < until + SECOND))
+        amount = _towards_zero(_lasting(total, young), _lasting(total, by_own_time))
+        if old:
+            has_rested = not young and self.moved_at <= until
+            amount = self._confirmed(amount, is_certain=has_rested or all(each.is_late for each in old))
         if total != amount:
-            young.insert(0, replace(old[-1], amount=total - amount, seen=young[0].seen))
+            young.append(replace(max(old, key=lambda each: abs(each.amount)), amount=total - amount, seen=now))
         self.differences, self.expected = young, self.expected + amount
-        if not young and self.doubted_at <= until:
-            self.doubts = []
+        seen = max((each.seen for each in old), default=0)
+        is_doubtful = self._is_doubtful(amount, seen, until)
         if not amount:
             return None
         uncounted = _towards_zero(amount, sum(each.amount for each in old if each.at > counted_at))
-        seen, at = max(each.seen for each in old), max(each.at for each in old)
+        at = max(each.at for each in old)
         return Lasting(amount, uncounted, seen, at, all(each.is_late for each in old), is_doubtful)
+
+    def _confirmed(self, amount: int, *, is_certain: bool) -> int:
+        """While a product sells, an order that was read only after it had changed again can feign a difference.
+
+        That does not repeat itself, so the part counts that several waits in a row have found.
+        """
+        estimates, self.estimates = [*self.estimates, amount], []
+        if is_certain or not amount:
+            return amount
+        if len(estimates) < ESTIMATES:
+            self.estimates = estimates
+            return 0
+        return reduce(_towards_zero, estimates)
+
+    def _split(self, until: float, now: float) -> tuple[list[Difference], list[Difference]]:
+        """(the differences that have waited long enough, the others).
+
+        Goods that an order has returned may have been sold again since, by an order that is still on its way.  So that
+        the level lacks them counts only from this read on.
+        """
+        count = next((n for n, each in enumerate(self.differences) if each.seen > until), len(self.differences))
+        old, young = [], self.differences[count:]
+        for each in self.differences[:count]:
+            if each.is_order and each.amount < 0 and not (each.is_read or each.is_late):
+                young.append(replace(each, seen=now, is_read=True))
+            else:
+                old.append(each)
+        return old, young
 
     def dispute(self, amount: int) -> None:
         """Leave an amount that `take_lasting` has accepted in the shop, until a person decides."""
@@ -187,6 +249,15 @@ class Account(Struct, array_like=True):
         amount, self.disputed, self.conflict = self.disputed, 0, ""
         self.expected += amount
         return amount
+
+
+def _lasting(amount: int, changes: list[Difference]) -> int:
+    """How much of an amount is there all through its later changes."""
+    running = amount
+    for each in changes:
+        running += each.amount
+        amount = _towards_zero(amount, running)
+    return amount
 
 
 def _towards_zero(one: int, other: int) -> int:

@@ -84,6 +84,7 @@ class Total:
         merged = record.merged
         if merged.time_of(self._first) != NEVER or not is_counted(record, self._first):
             return
-        before, now = (candidates_of(merged, editors, name)[-1:] for name in (self._name, self._first))
-        if before and now and now[0].time == INITIAL and now[0].value == before[0].value:
-            merged.winners[self._first], record.merged_changed = Winner(now[0].system, before[0].time), True
+        earlier = [link.edits[self._name] for link in record.links.values() if self._name in link.edits]
+        for count in candidates_of(merged, editors, self._first)[-1:]:
+            if count.time == INITIAL and any(edit.value == count.value for edit in earlier):
+                merged.winners[self._first], record.merged_changed = Winner(count.system, INITIAL), True

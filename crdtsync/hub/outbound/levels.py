@@ -91,20 +91,21 @@ class LevelWrites:
 def _note_write(account: Account, intent: Intent, result: Result, change: int, found: int | None, now: float) -> None:
     """`change` is what the write was to add to the level, and `found` what the level has gained by the answer.
 
-    Where it cannot be known whether the write has taken effect, assume what leaves the shop with less.
+    A write without a certain outcome counts as applied if the level is the written one.  Otherwise assume what leaves
+    the shop with less.
     """
     if result.status == "ok":
         account.expected += change
         if intent.failed:  # a sale may have restored the level that the repeat has compared
-            account.doubt(change, now)
+            account.add_doubt(change, now)
         if found not in (None, change):
-            account.doubt((found or 0) - change, now)
+            account.add_doubt((found or 0) - change, now)
         return
     if not found or not (intent.failed or len(intent.values) > 1):
         if intent.failed:
-            account.doubt(change, now)
+            account.add_doubt(change, now)
     elif found == change or (intent.failed and change > 0):
         account.expected += change
-        account.doubt(-change, now)
+        account.add_doubt(-change, now)
     else:
-        account.doubt(change, now)
+        account.add_doubt(change, now)

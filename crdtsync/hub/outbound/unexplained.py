@@ -111,15 +111,15 @@ class Judge:
 
     def _judge_account(self, work: Work, record: Record, name: str, account: Account, until: float) -> None:
         offer = self._route.offers[name]
-        lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers))
+        lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers), time.time())
         if lasting is None or offer.level_in(record.merged.values) is None:
             return
         outcome, target = self._outcome(account, lasting), self._target(work, record, name)
         kept = 0 if outcome == "correct" else lasting.uncounted
         if (corrected := lasting.amount - kept) and account.level != target:
-            self._log(work, record, name, "correct", corrected)
+            self._log(work, record, name, "correct", corrected, _hint(lasting))
         if kept and outcome == "adjust":
-            row = self._log(work, record, name, "adjust", kept)
+            row = self._log(work, record, name, "adjust", kept, _hint(lasting))
             self._adjust(work, record, name, kept, lasting.at, self._flow.system, row)
         elif kept:
             account.dispute(kept)
@@ -131,7 +131,7 @@ class Judge:
     def _outcome(self, account: Account, lasting: Lasting) -> Outcome:
         if lasting.is_late and account.verdict is not None:
             return account.verdict.outcome  # which takes that verdict back
-        return "correct" if lasting.is_doubtful else self._policy
+        return "correct" if lasting.is_doubtful and self._policy == "adjust" else self._policy
 
     def _target(self, work: Work, record: Record, name: str) -> int:
         offer = self._route.offers[name]
@@ -185,11 +185,11 @@ class Judge:
 
     # -- logs
 
-    def _log(self, work: Work, record: Record, name: str, outcome: Outcome, amount: int) -> Row:
+    def _log(self, work: Work, record: Record, name: str, outcome: Outcome, amount: int, hint: str = "") -> Row:
         """Put a difference into the conflict log, or into the queue."""
         system, target = self._flow.system, self._target(work, record, name)
         size = f"{abs(amount):,} {'higher' if amount > 0 else 'lower'}"
-        cause = f"The level in {system} is {size} than its orders and the ledger explain. {CONSEQUENCES[outcome]}"
+        cause = f"The level in {system} is {size} than its orders and the ledger explain. {hint}{CONSEQUENCES[outcome]}"
         row = level_conflicts.new_row(record, self._flow, name, target, target + amount, cause)
         if outcome == "conflict":
             record.rows[state.OPEN_CONFLICTS + row["id"]] = row
@@ -212,3 +212,11 @@ class Judge:
             kind = f"stock.{COUNTED_AS[outcome]}"
             entries.append(Entry("", kind, row["time"], "applied", "", row["correlation"], [record], payload))
         pipeline.event_log.append(self._flow.system, time.time(), [codec.pack(each) for each in entries], [])
+
+
+def _hint(lasting: Lasting) -> str:
+    if lasting.is_late:
+        return "An order has arrived after its change of the level was judged. "
+    if lasting.is_doubtful:
+        return "A write without an answer, or an order from just before the hub watched the level, may be the cause. "
+    return "" if lasting.uncounted else "A later count has superseded that. "

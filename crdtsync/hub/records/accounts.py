@@ -20,6 +20,8 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
 
+SETTLING_SECONDS = 3  # after its time, a level that is read has stopped changing under that time
+
 ByField = dict[str, Account]
 _decode = codec.decoder(ByField)
 
@@ -98,10 +100,12 @@ class Accounts:
         moments = link.history.moments if link.history else []
         read_from = min(math.floor(moments[0].time), now) if moments else now
         account = Account(level, basis_of(record, link, name), read_from, min(link.synced, now) + SECOND, read_from)
+        if link.synced > read_from + SETTLING_SECONDS:  # so it has all orders of its own second too
+            account.opened_from += SECOND
         has_changed = any(each.get(name) not in (None, level) for moment in moments for each in moment.seen)
         if target is not None and target != level and (has_changed or name in link.written):
             account.expected = target
-            account.doubt(level - target, now)
+            account.add_doubt(level - target, now)
         return account
 
     def book(self, work: Work, record: Record, name: str, amount: int, since: float, at: float) -> dict[str, ByField]:

@@ -1,6 +1,6 @@
 """A shop in memory that keeps stock levels.  Its type is "tests.hub.stock.shop:Webshop".
 
-A test decides when each webhook arrives.  Polls show an order only once its last change is `lag` seconds old.
+A test decides when each webhook arrives.  Polls show an order only once some change of it is `lag` seconds old.
 """
 
 import copy
@@ -120,7 +120,7 @@ class Webshop(Connector):
         shop = self.shop
         with shop.lock:
             visible = time.time() - shop.lag if shop.is_searchable else 0
-            orders = [shop.read("orders", id) for id, event in shop.orders.items() if event.time <= visible]
+            orders = [shop.read("orders", id) for id, event in shop.orders.items() if event.data["at"] <= visible]
             products = [shop.read("products", sku) for sku in shop.products]
         yield Page([] if position is None else orders + products, "started")
 

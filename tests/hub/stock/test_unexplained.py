@@ -161,7 +161,7 @@ def test_an_order_that_arrives_after_its_difference_was_judged_counts_once(stock
 def test_a_product_that_sells_all_the_time_is_judged_without_its_sales(stocked, shop, policy, change):
     world = stocked(policy)
     shop.move("A", change)
-    for _ in range(12):  # each order is read only by a poll, so some are always on their way
+    for _ in range(24):  # each order is read only by a poll, so some are always on their way
         shop.sell("A", 1)
         shop.take_webhooks()
         world.step()
@@ -170,7 +170,7 @@ def test_a_product_that_sells_all_the_time_is_judged_without_its_sales(stocked, 
     for _ in range(2):
         world.wait()
     assert sum(amount for _, amount in world.verdicts()) == change
-    assert shop.level("A") == world.level() == (38 + change if policy == "adjust" else 38)
+    assert shop.level("A") == world.level() == (26 + change if policy == "adjust" else 26)
 
 
 def test_a_count_includes_a_sale_that_is_on_its_way_but_is_written_without_it_until_then(stocked, shop):
@@ -260,6 +260,24 @@ def test_old_orders_do_not_move_the_level(start, shop):
     world.step()
     world.wait()
     assert (shop.written, world.level(), world.verdicts()) == ([], 29, [])
+
+
+@pytest.mark.parametrize("later", [0, 60])
+@pytest.mark.parametrize("first", ["products", "orders"])
+def test_an_order_from_the_second_of_the_first_level_can_be_cancelled(start, shop, later, first):
+    world = start(file("adjust", erp=""))
+    shop.add("A", 50)
+    shop.take_webhooks()
+    order = shop.sell("A", 1)
+    world.sleep(later)
+    world.sync()
+    world.sleep(2)
+    shop.cancel(order)
+    world.channels["shop"].webhooks(first)
+    world.deliver()
+    world.sync()
+    world.wait()
+    assert (shop.written, world.level(), world.verdicts()) == ([], 50, [])
 
 
 def test_a_level_that_differs_at_the_upgrade_waits_and_is_no_adjustment(start, shop):

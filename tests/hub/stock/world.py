@@ -147,6 +147,10 @@ class World:
     def level(self, field="stock", key="A"):
         return Work(self.store).record("item", key).merged.values[field]
 
+    def link(self, name, key="A"):
+        work = Work(self.store)
+        return work.link(work.record("item", key), state.link_prefix("item", f"{name}.products"))
+
     def conflicts(self, prefix=state.OPEN_CONFLICTS):
         found = (row for _, row in self.store.rows.items(prefix) if row["kind"] == "unexplained")
         return sorted(found, key=lambda row: row["time"])
