@@ -2,10 +2,14 @@
 
 import json
 import random
+import time
 from decimal import Decimal
+from threading import Event
 
 import pytest
 
+from crdtsync.hub.connectors.shopify import Shopify
+from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.webhooks import post
 from tests.hub.connectors import shopify_support
@@ -174,3 +178,32 @@ def test_redaction_erases_the_customer_and_orders_but_not_movements(hub, shop):
     shop.redact(customer)
     until(lambda: not any(name in node for name in names), SECONDS)
     assert node.map("product:A").ledger("stock").value == -3
+
+
+def test_a_deletion_outlasts_a_poll_that_was_under_way(hub, shop, monkeypatch):
+    """All of it happens within one second of the shop's clock, so no version tells which came first."""
+    second, hold, held, release = int(time.time()), Event(), Event(), Event()
+    poll = Shopify.poll
+
+    def slow(connector, position):
+        for page in poll(connector, position):
+            if hold.is_set() and any(event.data for event in page.events):
+                held.set()
+                release.wait(SECONDS)
+            yield page
+
+    monkeypatch.setattr(Shopify, "poll", slow)
+    monkeypatch.setattr(Api, "now", property(lambda _: second, lambda *_: None), raising=False)
+    shop._shop.now = lambda: second
+    shop.topics.clear()
+    shop.add_product("A", "Anvil", 1, 1)
+    node = attach(shop, hub(hub_file(shop.settings | {"poll_interval": "50ms", "overlap": "1h"}))).node
+    until(lambda: "product:A" in node, SECONDS)
+    hold.set()
+    assert held.wait(SECONDS)
+    node.delete("product:A")
+    until(lambda: not shop.products() and not any(consumer.lag for consumer in node.consumers()), SECONDS)
+    release.set()
+    shop.add_product("B", "Bell", 1, 1)
+    until(lambda: list(node.keys("product:")) == ["product:B"], SECONDS)
+    assert set(shop.products()) == {"B"}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import chain
@@ -166,4 +167,6 @@ class Reader:
 
 
 def _deletions(nodes: list[Node]) -> Iterator[list[Event]]:
-    yield [records.deletion("products", node["subjectId"], seconds(node["createdAt"])) for node in nodes]
+    """They are `current`, because an id never returns: a read from the same second was made before the deletion."""
+    events = [records.deletion("products", node["subjectId"], seconds(node["createdAt"])) for node in nodes]
+    yield [replace(event, current=True) for event in events]
