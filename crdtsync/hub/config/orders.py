@@ -29,7 +29,7 @@ def _flow(config: HubConfig, flow: Flow) -> Mistakes:
         yield "lines", '`lines` belongs to a flow that writes resource = "shipments" to a shop.'
     elif shops.is_action(config, flow):
         yield from _action(config, flow)
-        yield from _lines(config, flow) if flow.lines else ()
+        yield from _lines(config, flow) if flow.lines else _forgotten_lines(config, flow)
     elif shops.is_shop(config, flow.system) and flow.resource in shops.NUMBERED and not flow.movements:
         yield from _numbered(config, flow)
 
@@ -126,6 +126,22 @@ def _has_plain_key(config: HubConfig, flow: Flow) -> bool:
     return holds_rows(config, flow) and [column_of(path) for path in flow.key_paths] == ["id"]
 
 
+def _order_lines(config: HubConfig, shop: str) -> list[str]:
+    """The entities that hold the lines of a shop's orders."""
+    return [flow.entity for flow in config.flows_of(shop) if flow.each == "order.lines"]
+
+
+def _forgotten_lines(config: HubConfig, flow: Flow) -> Mistakes:
+    if flow.resource != "shipments" or flow.transform or "lines" in flow.map.values():
+        return
+    if shops.numbering_flows(config, flow.system, flow.entity):  # the order itself is the shipment
+        return
+    for entity in config.entities.values():
+        parents = set(entity.foreign_keys.values())
+        if flow.entity in parents and not parents.isdisjoint(_order_lines(config, flow.system)):
+            yield "entity", f'Each {flow.entity} would ship its whole order. Add lines = "{entity.name}".'
+
+
 def _lines(config: HubConfig, flow: Flow) -> Mistakes:
     if flow.lines not in config.entities:
         yield "lines", f"`lines` must name an entity of this file: {', '.join(config.entities)}."
@@ -139,7 +155,7 @@ def _lines(config: HubConfig, flow: Flow) -> Mistakes:
             "lines",
             f"{lines.name} needs the fields `quantity`, and `line_id` or `sku`. Name its columns so in `map`.",
         )
-    elements = [each.entity for each in config.flows_of(flow.system) if each.each == "order.lines"]
+    elements = _order_lines(config, flow.system)
     if elements and "line_id" not in lines.foreign_keys and (names is None or "line_id" in names):
         advice = f'Add line_id = "{elements[0]}" to `foreign_keys` of {lines.name}, or list its fields without it.'
         yield "lines", f"A `line_id` would reach the shop as it is, and name another line. {advice}"

@@ -8,6 +8,8 @@ import crdtsync.hub
 from crdtsync.hub.operations import check, reconcile, verify
 from crdtsync.hub.outbound.ordered import finder
 from crdtsync.hub.outbound.ordered.transaction import Transaction
+from crdtsync.testing.woocommerce import WooCommerceStandIn
+from tests.hub.orders.conftest import stocked
 from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, hub_file, letters, shipped
 
 
@@ -152,3 +154,17 @@ def test_no_transaction_of_the_first_copy_has_half_an_order(start, erp, woo, mon
     running = start({"woo": woo}, (flows + '"both"', flows + f'"{direction}"\nbatch_size = 10'))
     eventually(lambda: sum(map(len, erp.orders().values())), 360)
     assert (halves, letters(running)) == ([], [])
+
+
+@pytest.mark.long
+def test_two_shops_have_the_same_order_number(start, erp, woo):
+    with WooCommerceStandIn() as outlet:
+        shops = {"woo": woo, "woo-2": stocked(outlet)}
+        running = start(shops)
+        sales = [shop.sell({"A": size}) for size, shop in enumerate(shops.values(), 1)]
+        assert sales[0] == sales[1]
+        for size in (1, 2):
+            erp.ship(erp.await_order({"A": size}), f"T{size}", {"A": size})
+        eventually(lambda: [shipped(shop, None) for shop in shops.values()], [[("T1", {"A": 1})], [("T2", {"A": 2})]])
+        assert (len(erp.emails()), letters(running)) == (1, [])
+        running.stop()

@@ -24,6 +24,7 @@ READS = 'entity = ["shipment", "shipment_line", "note"]\n'
         (SHIPMENT, SHIPMENT + 'match = "id"\n', 'match = "id"', "is the id"),
         ('[entities.note]\nids = "local"\n', "[entities.note]\n", 'entity = "note"', 'Add ids = "local"'),
         ('foreign_keys = { customer_id = "customer" }\n', "", 'entity = "order"', "Name its entity in `foreign_keys`"),
+        (LINES, "", 'entity = "shipment"', 'Add lines = "shipment_line"'),
         (LINES, 'lines = "parcel"', 'lines = "parcel"', "must name an entity"),
         (LINES, 'lines = "refund"', 'lines = "refund"', "must name shipment"),
         (', line_id = "order_line"', "", LINES, 'Add line_id = "order_line"'),
