@@ -130,6 +130,17 @@ class Movements(Table, omit_defaults=True):
     count: str = ""  # in place of `amount`: a line is no movement, but the level that its location has
     trashed: str = ""  # evaluated on a deleted document: whether it comes with its lines, and they still count
 
+    @property
+    def document_paths(self) -> list[str]:
+        """The expressions that are evaluated on a document."""
+        return list(filter(None, ["" if self.count else self.document, self.lines, self.at]))
+
+    @property
+    def line_paths(self) -> list[str]:
+        """Those that are evaluated on each line, apart from the flow's `key`."""
+        own = [self.count] if self.count else [self.id, self.amount]
+        return list(filter(None, [*own, self.record, self.returns, self.location, self.source, self.to]))
+
 
 class Flow(Table):
     """One `[[flows]]` table."""
@@ -195,6 +206,15 @@ class Flow(Table):
     def key_paths(self) -> list[str]:
         """The expressions that make up the key: one, or several for a composite key."""
         return [self.key] if isinstance(self.key, str) else self.key
+
+    @property
+    def row_paths(self) -> list[str]:
+        """The expressions that tell the system's rows apart: the key, a document's id, or what a count is about."""
+        if (moved := self.movements) is None:
+            return self.key_paths
+        if moved.count and not moved.lines:
+            return list(filter(None, [*self.key_paths, moved.location]))
+        return [moved.document]
 
     @property
     def link(self) -> str:

@@ -86,8 +86,7 @@ def _movement_mistakes(flow: Flow, spec: Movements) -> Iterator[str]:
     if flow.direction != "in" or field is None or field.merge != "ledger":
         yield '`movements` needs direction = "in" and a field with merge = "ledger".'
         return
-    paths = (spec.document, spec.lines, spec.id, spec.amount, spec.at, spec.record, spec.returns, spec.location)
-    for path in filter(None, (*paths, spec.source, spec.to, spec.count, spec.trashed)):
+    for path in filter(None, (spec.document, *spec.document_paths, *spec.line_paths, spec.trashed)):
         try:
             expressions.getter(path)
         except ValueError as error:
