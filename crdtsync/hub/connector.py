@@ -233,6 +233,9 @@ class Result:
     retry_after: float = 0
     # With `rejected`: a write of another record can cure it, as with a foreign key or a unique value.
     curable: bool = False
+    # With `stale`: all of the write was applied, and `event` shows a later change.  Otherwise the hub would add what it
+    # has added to a stock level again.
+    overtaken: bool = False
 
 
 @dataclass(slots=True)

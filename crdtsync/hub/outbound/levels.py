@@ -94,18 +94,15 @@ def _note_write(account: Account, intent: Intent, result: Result, change: int, f
     A write without a certain outcome counts as applied if the level is the written one.  Otherwise assume what leaves
     the shop with less.
     """
-    if result.status == "ok":
+    if result.status == "ok" or result.overtaken:
         account.expected += change
         if intent.failed:  # a sale may have restored the level that the repeat has compared
             account.add_doubt(change, now)
-        if found not in (None, change):
-            account.add_doubt((found or 0) - change, now)
-        return
-    if not found or not (intent.failed or len(intent.values) > 1):
-        if intent.failed:
+        if found is not None and found != change and not result.overtaken:  # the system's own form of the level
+            account.add_doubt(found - change, now)
+    elif intent.failed or (found and len(intent.values) > 1):  # an earlier attempt, or a part, may have been applied
+        if found and (found == change or change > 0):
+            account.expected += change
+            account.add_doubt(-change, now)
+        else:
             account.add_doubt(change, now)
-    elif found == change or (intent.failed and change > 0):
-        account.expected += change
-        account.add_doubt(-change, now)
-    else:
-        account.add_doubt(change, now)

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from crdtsync.hub import state
+from crdtsync.hub import Result, state
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.reconcile import Reconciler
@@ -232,6 +232,22 @@ def test_a_write_without_an_answer_is_never_booked_as_an_adjustment(stocked, sho
     for _ in range(3):
         world.wait()
     assert shop.level("A") == world.level() == 50 + amount - sold
+
+
+def test_a_write_that_a_sale_has_overtaken_is_not_made_again(stocked, shop, monkeypatch):
+    world, write = stocked("adjust"), shop.write
+
+    def write_and_sell(item):
+        monkeypatch.setattr(shop, "write", write)
+        write(item)
+        shop.sell("A", 1)
+        return Result("stale", event=shop.read("products", "A"), overtaken=True)
+
+    monkeypatch.setattr(shop, "write", write_and_sell)
+    world.erp("receipts", sku="A", amount=10)
+    world.deliver()
+    world.wait()
+    assert (shop.written, world.level(), world.verdicts()) == ([("A", 50, 60)], 59, [])
 
 
 def test_an_order_is_in_the_account_even_if_the_hub_dies_right_after_posting_it(stocked, shop, monkeypatch):
