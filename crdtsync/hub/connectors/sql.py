@@ -33,14 +33,14 @@ def columns_in(paths: Iterable[str]) -> list[str]:
 
 def key_columns(flow: Flow) -> list[str]:
     """The columns that identify a row to the hub, and that a deletion must therefore report."""
-    return columns_in([flow.movements.document] if flow.movements else flow.key_paths)
+    return columns_in(flow.row_paths)
 
 
 def used_columns(flow: Flow, columns: Collection[str]) -> set[str]:
     """Those of a table's columns that an inbound flow reads."""
     paths = [*flow.key_paths, *flow.map.values(), flow.where]
     if moved := flow.movements:
-        paths += [moved.document, moved.lines, moved.id, moved.amount, moved.at]
+        paths += [*flow.row_paths, *moved.document_paths, *moved.line_paths]
     if flow.all_columns or flow.transform or expressions.FUNCTION.fullmatch(flow.where):
         return set(columns)
     if not (flow.map or flow.fields or moved):
@@ -58,8 +58,8 @@ def missing_columns(flow: Flow, columns: Collection[str]) -> Iterator[tuple[str,
     """(key in the hub file, column) for each column that a flow names and its table lacks."""
     used = {"key": key_columns(flow), "map": [] if flow.transform else columns_in(flow.map.values())}
     if moved := flow.movements:
-        on_row = [moved.lines] if moved.lines else [*flow.key_paths, moved.id, moved.amount]
-        used = {"movements": [] if flow.transform else columns_in([moved.document, moved.at, *on_row])}
+        on_row = [] if moved.lines else [*flow.key_paths, *moved.line_paths]
+        used = {"movements": [] if flow.transform else columns_in([*flow.row_paths, *moved.document_paths, *on_row])}
     return ((key, name) for key, names in used.items() for name in names if name not in columns)
 
 

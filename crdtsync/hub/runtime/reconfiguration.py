@@ -16,6 +16,7 @@ from crdtsync.hub.merge import flow_conflicts, level_conflicts
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
+from crdtsync.hub.spec import Entity, HubConfig
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -70,19 +71,35 @@ def publish(pipeline: Pipeline) -> None:
         }
         for route in pipeline.routes.values()
     ]  # fmt: skip
+    for flow in flows:
+        flow["movements"] = flow["movements"] and {"field": flow["movements"]["field"]}  # 0.2.0 refuses later keys
     systems = {
         name: {"type": system.type, "nodes": system.nodes, "poll_interval": float(system.poll_interval)}
         for name, system in config.systems.items()
     }
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
-    rows.put(state.CONFIG, {"entities": _plain(config.entities), "systems": systems, "flows": flows})
+    rows.put(state.CONFIG, {"entities": _published_entities(config), "systems": systems, "flows": flows})
     if rows.get(state.FORMAT_KEY) >= 2:
         note_starts(pipeline)
     for entity, links in pipeline.links.items():
         rows.put(state.LINKS + entity, links)
     if pipeline.cipher is not None:
         rows.put(state.KEY_CHECK, pipeline.cipher.seal("key", state.KEY_CHECK))
+
+
+def _published_entities(config: HubConfig) -> dict[str, Any]:
+    """Without the unused keys that 0.2.0 does not know, since its commands would refuse them."""
+    entities: dict[str, Any] = _plain(config.entities)
+    unused = _plain(Entity())
+    for entity in entities.values():
+        for key in entity.keys() - {"name", "schema", "rules", "fields"}:
+            if entity[key] == unused[key]:
+                del entity[key]
+        for field in entity["fields"].values():
+            if not field["locations"]:
+                del field["locations"]
+    return entities
 
 
 def note_starts(pipeline: Pipeline) -> None:

@@ -29,7 +29,7 @@ class RowRules:
         self._options, self._transformed = options, bool(flow.transform)
         self._where = expressions.predicate(flow.where) if flow.where else None
         # A second row of a document would replace its first, so for movements the document is what must be unique.
-        self._paths = [movements.document] if movements else flow.key_paths
+        self._paths = flow.row_paths
         self._getters = [expressions.getter(path) for path in self._paths]
         sources = {field: path for field, path in flow.map.items() if field not in flow.write_only}
         numeric = {
@@ -44,8 +44,8 @@ class RowRules:
         self._dates = _columns(path for field, path in sources.items() if field in dates) if flow.map else [*dates]
         used = [*flow.key_paths, *sources.values(), "" if expressions.FUNCTION.fullmatch(flow.where) else flow.where]
         if movements:
-            used += [movements.document, movements.lines, movements.id, movements.amount, movements.at]
-            self._numeric += _columns([movements.amount])
+            used += [*flow.row_paths, *movements.document_paths, *movements.line_paths]
+            self._numeric += _columns([movements.count or movements.amount])
         names = [name for path in used if path for name in _names(jmespath.compile(path).parsed)]
         self.layout = Layout(
             columns=[*names, *(() if flow.map else flow.fields), *filter(None, [options.deleted_column])],

@@ -154,3 +154,4 @@ class ProductWriter:
             elif item.ok and item.is_overtaken(event.data):
                 self._stock.use_new_keys()  # or Shopify has only replayed an earlier, equal request for stock
                 item.fail("stale", "The variant was changed in Shopify during the write.")
+                item.result.overtaken = True
