@@ -505,6 +505,19 @@ def test_the_hubs_write_to_a_restored_row_does_not_decide_about_its_other_fields
     await_healthy(running)
 
 
+@pytest.mark.parametrize("name", ["Desk", "Older"], ids=["alone", "beside a reverted field"])
+def test_a_value_that_the_hub_has_never_read_was_not_reverted_by_a_restore(start, systems, name):
+    running, erp, cache = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["cache"]
+    erp.put("new", name="Desk")  # as if it was read while its other column had another name
+    settle(running, systems)
+    erp.records["", "new"] |= {"name": name, "price": 7}
+    erp.records["", "01"]["price"] = 99
+    report_gap(erp, "restored")
+    decide(running, "hub")
+    until(lambda: erp.get("new") == cache.get("new") == {"id": "new", "name": "Desk", "price": 7})
+    await_healthy(running)
+
+
 def test_the_hubs_write_to_a_row_does_not_undo_an_edit_in_a_gap(start, systems):
     running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
     branch.put("01", price=50)

@@ -93,6 +93,10 @@ class Link(Struct, array_like=True):
             return True
         return bool(present == value) or (present is UNKNOWN and value is None)
 
+    def has_never_seen(self, name: str) -> bool:
+        """Whether the system has the record, and the hub has neither read nor written this field of it."""
+        return self.exists and not (name in self.known or name in self.pending or name in self.written)
+
     def _seen(self, name: str) -> Time:
         """An edit that comes before the hub's write in the log was made without seeing the written value."""
         return self.written[name].seen if name in self.written else NEVER

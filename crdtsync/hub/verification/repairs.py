@@ -81,6 +81,8 @@ class Repairs:
                         continue  # the hub has heard from the system since
                     values = None if event is None else side.values(event)
                     if values is not None:
+                        # A value that is new to the hub is left for the next pass, which takes it as an edit.
+                        values = {name: value for name, value in values.items() if not link.has_never_seen(name)}
                         values = {**route.mapper.fields.seal(key, values, link.known), EXISTS: True}
                     link.rewind(route.rules, values or {})
                     record.dirty[route.link_prefix] = route.rules

@@ -154,13 +154,13 @@ class SourcePass(Pass):
 
     def _without_reverted(self, missed: list[Mismatch]) -> list[Mismatch]:
         """The rows that are new since a restore.  The others wait for a person, or are overruled as one has decided."""
-        reverted = [each for each in missed if _has_link(each) and not self._obstacle(each)]
+        reverted = [each for each in missed if _may_be_reverted(each) and not self._obstacle(each)]
         if self._questions.answer == "keep":
             self.repairs.overrule(reverted)
         else:
             self._questions.hold_reverted([each.key for each in reverted])
             self.tally.different += len(reverted)
-        return [each for each in missed if not _has_link(each) or self._obstacle(each)]
+        return [each for each in missed if not _may_be_reverted(each) or self._obstacle(each)]
 
     # -- the records that it lacks
 
@@ -207,6 +207,16 @@ class SourcePass(Pass):
 def _has_link(mismatch: Mismatch) -> bool:
     """Whether the hub knows that the system has had the record."""
     return bool(mismatch.link.known or mismatch.link.pending)
+
+
+def _may_be_reverted(mismatch: Mismatch) -> bool:
+    """A restore cannot have reverted a field of which the hub has no earlier value, as one that a migration hid."""
+    link = mismatch.link
+    is_new = [
+        each.kind == "differing" and each.expected is None and link.has_never_seen(each.field)
+        for each in mismatch.differences
+    ]
+    return _has_link(mismatch) and not all(is_new)
 
 
 def _has_later_state(mismatch: Mismatch, asked: float) -> bool:
