@@ -56,6 +56,7 @@ class Receiver:
         self.wanted: set[str] = set()  # buckets that may need a fetch
         self.fetches: dict[str, Fetch] = {}
         self._gathering = gathering
+        self._unanswered: dict[str, Fetch] = {}  # bucket -> the fetch that its next one repeats
         self._hold: dict[str, float] = {}  # bucket -> earliest time of its next fetch
         self._rounds: dict[str, int] = {}  # bucket -> rounds that its transfer has completed in this session
         self._page_bytes = min(PAGE_BYTES_FIRST, self.ctx.settings.part_bytes)
@@ -68,6 +69,8 @@ class Receiver:
             if fetch.seq <= self.reports.answered and now >= fetch.sent_at + RETRY_AFTER:
                 self.ctx.counters["transfer_timeouts"] += 1
                 self._end(bucket)
+                self._unanswered[bucket] = fetch
+                fetch.parts.clear()
                 self._rounds.pop(bucket, None)
                 self._scale_pages(0.5)  # a smaller reply is more likely to arrive
         if not self.reports.complete or not self.wanted:
@@ -77,6 +80,7 @@ class Receiver:
                 return
             if not self._lacks(bucket):
                 self.wanted.discard(bucket)
+                self._unanswered.pop(bucket, None)
             elif self._hold.get(bucket, now) <= now:
                 self._request(bucket)
 
@@ -104,6 +108,11 @@ class Receiver:
         since, upto, after = cursor[2:] if cursor else (Clock(), Clock(), b"")
         if sender and not after:  # or a round would bring back what this node has sent meanwhile, and might never end
             since = merged(since, ctx.replica.clock(bucket))
+        # The peer may still be reading a large delta, which it keeps by `since`. If that moved with each write of this
+        # node, every repeat would start another read, and none would be served.
+        earlier = self._unanswered.pop(bucket, None)
+        if sender and earlier and (earlier.sender, earlier.cursor) == (sender, cursor):
+            since = earlier.request.since if ctx.replica.implies(bucket, since, earlier.request.since) else since
         growth = 1 if after else min(2 ** self._rounds.get(bucket, 0), CATCH_UP_GROWTH)
         request = EdgeFetch(
             session=self.channel.request.session, transfer=ctx.next_transfer(), bucket=bucket, since=since, upto=upto,

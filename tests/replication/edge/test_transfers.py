@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from crdtsync.config import ClusterSettings
@@ -263,3 +265,30 @@ def test_lost_messages_are_made_up_for_on_the_same_link(kind: type[m.Message]) -
         fleet.run(0.5)
     fleet.until(lambda: fleet.agree("b", device) and not device.engine.pending())
     assert total(device, "b") == 6 and device.count("peer_down") == 0
+
+
+def test_a_device_that_keeps_writing_gets_a_delta_that_takes_long_to_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    fleet = Fleet(part_bytes=PAGE)
+    server = fleet.servers[0]
+    write(server, "b", increment, "c", 1)
+    device = fleet.device("d", part_bytes=PAGE)
+    fleet.disconnect(device)
+    fill(server, "b", ROWS)
+    write(server, "b", add, "s", "news")
+    read_sorted = server.store.deltas.read_sorted
+
+    def read_slowly(*arguments: Any) -> Any:
+        """It outlasts several repeats of the fetch."""
+        ends = fleet.now + 3
+        while fleet.now < ends:
+            yield
+        return (yield from read_sorted(*arguments))
+
+    monkeypatch.setattr(server.store.deltas, "read_sorted", read_slowly)
+    monkeypatch.setattr("crdtsync.replication.edge.reads.SLICE_PAUSE", 0.05)
+    fleet.heal()
+    for _ in range(150):
+        write(device, "b", increment, "c", 1)
+        fleet.run(0.2)
+    assert device.engine.ctx.counters["transfer_timeouts"] > 1
+    assert elements(device, "b") == ["news"]
