@@ -37,7 +37,8 @@ class Cursor(NamedTuple):
 
 def place_of(name: str) -> Place:
     """Return the place of a consumer's cursor. Raises InvalidKey."""
-    return Place(name, (), CODE, ROWS + keys.check_name(name, "A consumer name") + b"\0", ())
+    text = keys.check_name(name, "A consumer name")
+    return Place(text.decode(), (), CODE, ROWS + text + b"\0", ())
 
 
 def name_of(rowkey: bytes) -> str:

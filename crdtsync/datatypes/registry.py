@@ -87,7 +87,8 @@ def everything_under(key: str, type: str | None = None) -> Place:
 
     Raises InvalidKey or InvalidValue.
     """
-    prefix = check_name(key) + b"\0"
+    text = check_name(key)
+    key, prefix = text.decode(), text + b"\0"  # a plain str, also for a subclass
     if type is None:
         return Place(key, (), b"", prefix, ())
     if type not in BY_NAME:

@@ -157,6 +157,9 @@ def keys_of(column: Any, bytes_max: int = NAME_MAX) -> Texts:
     if isinstance(column, np.ndarray) and column.dtype.kind == "S":
         return _check_texts(Texts(_offsets(entries), b"".join(entries)), bytes_max)
     offsets, data, bad = texts_pack(entries, bytes_max)
+    if bad >= 0:  # the kernel takes no subclass of str
+        entries = [str.__str__(entry) if isinstance(entry, str) else entry for entry in entries]
+        offsets, data, bad = texts_pack(entries, bytes_max)
     if bad >= 0:
         raise _bad_key(bad, entries[bad], bytes_max)
     return Texts(np.frombuffer(offsets, np.int64), data)

@@ -36,10 +36,10 @@ RESERVED_BUCKETS = frozenset((POLICY_BUCKET, AUDIT_BUCKET, NODES_BUCKET))
 
 def check_name(name: str, what: str = "A key", most: int = NAME_MAX, least: int = 1) -> bytes:
     """Validate a name and return its UTF-8 bytes. Raises InvalidKey, with `what` as the subject of the message."""
-    if type(name) is not str:
+    if not isinstance(name, str):
         raise InvalidKey(f"{what} is of type {type(name).__name__}; it must be a str.", hint="Convert it: str(x).")
     try:
-        text = name.encode()
+        text = str.encode(name)
     except UnicodeEncodeError as error:
         raise InvalidKey(f"{what} holds a lone surrogate at position {error.start}; it is not text.") from None
     if not least <= len(text) <= most:
@@ -56,14 +56,18 @@ def check_field(field: str, most: int = NAME_MAX) -> bytes:
 
 
 def check_bucket(name: str) -> str:
-    """Validate a bucket name and return it. Raises InvalidKey."""
-    check_name(name, "A bucket name", BUCKET_MAX)
-    return name
+    """Validate a bucket name and return it as a plain str. Raises InvalidKey."""
+    return check_name(name, "A bucket name", BUCKET_MAX).decode()
 
 
 def check_prefix(prefix: str) -> bytes:
     """Validate a key prefix, which may be empty, and return its UTF-8 bytes. Raises InvalidKey."""
     return check_name(prefix, "A prefix", NAME_MAX, 0)
+
+
+def check_range(start: str, stop: str) -> tuple[bytes, bytes]:
+    """Validate the ends of a range of keys, which may be empty, and return their UTF-8 bytes. Raises InvalidKey."""
+    return check_name(start, "The key in `start`", least=0), check_name(stop, "The key in `stop`", least=0)
 
 
 class Place(PlaceState):
@@ -103,15 +107,17 @@ class Place(PlaceState):
         """
         if len(self.fields) >= depth_max:
             raise InvalidKey(f"A map field nests deeper than {depth_max} maps.")
-        level = self.field(check_field(field, most))
-        return Place(self.name, (*self.fields, field), code, level + code, (level, *self.levels))
+        text = check_field(field, most)
+        level = self.field(text)
+        return Place(self.name, (*self.fields, text.decode()), code, level + code, (level, *self.levels))
 
 
 def top(name: str, code: bytes, most: int = NAME_MAX) -> Place:
     """Return the place of the object of type `code` under a key of at most `most` bytes. Raises InvalidKey."""
     prefix = name_prefix(name, code, most)
-    if prefix is None:
-        prefix = check_name(name, "A key", most) + b"\0" + code  # raises with the reason
+    if prefix is None:  # an invalid name, which raises with the reason, or a subclass of str
+        text = check_name(name, "A key", most)
+        name, prefix = text.decode(), text + b"\0" + code
     return Place(name, (), code, prefix, ())
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import decimal
-import enum
 import math
 import threading
 from collections.abc import Callable, Iterator
@@ -37,10 +36,6 @@ from crdtsync.errors import (
 from tests.system.hostile.checks import assert_rejected
 
 STEP_MAX = 2**63 - 1
-
-
-class Colour(enum.StrEnum):
-    RED = "red"
 
 
 class Zone(datetime.tzinfo):
@@ -102,14 +97,12 @@ BAD_NAMES: list[tuple[str, Any]] = [
     ("bytes", b"key"),
     ("int", 7),
     ("None", None),
-    ("str subclass", Colour.RED),
 ]
 
 NAMES: list[Case] = [
     *((f"key: {what}", InvalidKey, lambda n, k=k: n.orset(k)) for what, k in BAD_NAMES),
     *((f"field: {what}", InvalidKey, lambda n, k=k: n.map("m").flag(k)) for what, k in BAD_NAMES if k != ""),
-    *((f"bucket: {what}", InvalidKey, lambda n, k=k: n.bucket(k)) for what, k in [*BAD_NAMES, ("65 bytes", "b" * 65)]
-      if what != "str subclass"),
+    *((f"bucket: {what}", InvalidKey, lambda n, k=k: n.bucket(k)) for what, k in [*BAD_NAMES, ("65 bytes", "b" * 65)]),
     *((f"delete: {what}", InvalidKey, lambda n, k=k: n.delete(k)) for what, k in BAD_NAMES),
     *((f"prefix: {what}", InvalidKey, lambda n, k=k: n.keys(k)) for what, k in BAD_NAMES if k != ""),
     ("items of a bad prefix", InvalidKey, lambda n: n.items("\0")),
