@@ -47,6 +47,7 @@ nav:
       - guide/client.md
       - guide/http-api.md
       - guide/feed.md
+      - guide/queries.md
       - guide/import-export.md
       - guide/hub.md
       - guide/hub-databases.md
@@ -120,6 +121,7 @@ nav:
       - design/access-control.md
       - design/client.md
       - design/change-feed.md
+      - design/queries.md
       - design/backups.md
       - design/hub.md
       - design/fast-paths.md

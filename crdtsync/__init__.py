@@ -38,6 +38,8 @@ if TYPE_CHECKING:
     )
     from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher, open
     from crdtsync.node.exchange import SyncProgress
+    from crdtsync.query.live import Live
+    from crdtsync.query.results import Rows
     from crdtsync.rows.columns import Columns, Texts
     from crdtsync.service import Server, serve
     from crdtsync.version import __version__
@@ -62,6 +64,7 @@ __all__ = [
     "Item",
     "LWWRegister",
     "Ledger",
+    "Live",
     "MVRegister",
     "Map",
     "MaxRegister",
@@ -71,6 +74,7 @@ __all__ = [
     "PNCounter",
     "RankedRegister",
     "Reservation",
+    "Rows",
     "ServeConfig",
     "Server",
     "SyncProgress",
@@ -91,6 +95,8 @@ _HOMES = {
     **dict.fromkeys(("Columns", "Texts"), "crdtsync.rows.columns"),
     **dict.fromkeys(("Client", "connect"), "crdtsync.client"),
     **dict.fromkeys(("Server", "serve"), "crdtsync.service"),
+    "Live": "crdtsync.query.live",
+    "Rows": "crdtsync.query.results",
     "SyncProgress": "crdtsync.node.exchange",
     "__version__": "crdtsync.version",
 }

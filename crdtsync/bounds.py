@@ -26,7 +26,8 @@ INTEGER_MAX = {
     ),
     **dict.fromkeys(
         ("checkpoint_bytes", "dirty_bytes_max", "cache_bytes_max", "merge_bytes_max", "transfer_bytes_max",
-         "staged_bytes_max", "served_bytes_max", "parked_bytes_max", "send_queue_bytes_max", "work_bytes_max"),
+         "staged_bytes_max", "served_bytes_max", "parked_bytes_max", "send_queue_bytes_max", "work_bytes_max",
+         "query_bytes_max"),
         MEMORY,
     ),
     **dict.fromkeys(("map_bytes", "restore_bytes_max", "feed_bytes_max"), ADDRESSES),

@@ -149,6 +149,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     watch_pending_max: int = 100_000  # changes that one watcher may fall behind
     feed_retention: float = 86_400.0  # s that garbage-collected deletions stay in the change feed for its readers
     feed_bytes_max: int = 256 * MIB  # size of those deletions, about 70 bytes each; beyond, the oldest are dropped
+    query_timeout: float = 10.0  # s that a SQL query may run; a remote caller can only ask for less
+    query_bytes_max: int = 256 * MIB  # memory for the result of one SQL query, and again for its intermediate values
     conflicts_kept: int = 100  # number of recent conflicts that status() reports
     requests_kept: int = 300_000  # request ids remembered, about 250 bytes each: 15 s at 20,000 writes a second
     request_age_max: float = 86_400.0  # s that a request id is remembered; must outlast every caller's retries

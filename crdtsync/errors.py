@@ -134,6 +134,24 @@ class ConsumerMisuse(Misuse):
     """A consumer is opened with a different prefix or an invalid option, or commits another consumer's batch."""
 
 
+class QueryError(Misuse, ValueError):
+    """A query is not valid SQL, names something that does not exist, or does not fit its parameters."""
+
+    hint = "See docs/guide/queries.md."
+
+    @property
+    def place(self) -> tuple[int, int] | None:
+        """The line and column of the query that the error points at, counted from 1."""
+        match = re.match(r"Line (\d+), column (\d+), ", self.message)
+        return None if match is None else (int(match[1]), int(match[2]))
+
+
+class QueryTooLarge(Misuse):
+    """A query or its result needs more memory than ``query_bytes_max``, or does not fit into a response."""
+
+    hint = "Select fewer rows or columns, or raise query_bytes_max."
+
+
 class SignalMisuse(Misuse):
     """A signal handler or `__del__` method writes or waits while it interrupts another call on the node."""
 
@@ -320,6 +338,19 @@ class WaitTimeout(EnvironmentFault, TimeoutError):
     """A wait timed out."""
 
     exit_code = 3
+
+
+class QueryTimeout(EnvironmentFault, TimeoutError):
+    """A query was stopped at its time limit."""
+
+    hint = "Add an index (`explain select ...` shows which are used), or raise timeout or query_timeout."
+    exit_code = 3
+
+
+class IndexFailed(EnvironmentFault):
+    """The files in which a node keeps its tables for queries cannot be written or read. The store is not affected."""
+
+    hint = "Check the free space and the permissions of the node's directory. The next query builds the index again."
 
 
 class Unreachable(EnvironmentFault):

@@ -86,6 +86,8 @@ class OpenSettings(TypedDict, total=False):
     watch_pending_max: int
     feed_retention: float
     feed_bytes_max: int
+    query_timeout: float
+    query_bytes_max: int
     conflicts_kept: int
     requests_kept: int
     request_age_max: float

@@ -20,7 +20,8 @@ KERNELS = LEAVES | {"kernels"}
 CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
 DATATYPES = ROWS | {"datatypes"}
-PUBLIC = DATATYPES | {"__init__", "access", "handles", "node", "service", "client", "security"}
+QUERY_CALLS = {"query.live", "query.request", "query.results"}  # without the engine
+PUBLIC = DATATYPES | {"__init__", "access", "handles", "query", "node", "service", "client", "security"}
 ARROWS = {
     "errors": set(),
     "bounds": set(),
@@ -44,11 +45,13 @@ ARROWS = {
     "security": LEAVES,
     "transport": LEAVES | {"security", "replication.messages", "rows.packed", "membership.records"},
     "backup": DATATYPES | {"storage"},
-    "node": DATATYPES | {"handles", "storage", "replication", "security", "transport", "backup"},
-    "client": DATATYPES | {"handles", "security", "transport.pb", "transport.loop"},
+    "query": ROWS | {"storage.util.atomic_file"},
+    "node": DATATYPES | {"handles", "query", "storage", "replication", "security", "transport", "backup"},
+    "client": DATATYPES | QUERY_CALLS | {"handles", "security", "transport.pb", "transport.loop"},
     "client.objects": DATATYPES | {"node", "transport.pb"},  # names the embedded Bucket in annotations only
     "access": DATATYPES | {"handles", "node", "security"},
     "service": DATATYPES
+    | QUERY_CALLS
     | {
         "access",
         "handles",
@@ -61,7 +64,7 @@ ARROWS = {
         "transport.descriptors",
         "transport.loop",
     },
-    "__init__": LEAVES | {"node", "handles", "service", "client", "aio", "rows.columns"},
+    "__init__": LEAVES | QUERY_CALLS | {"node", "handles", "service", "client", "aio", "rows.columns"},
     "aio": {"node", "client", "keywords"},
     "testing": LEAVES | {"__init__", "transport.memory"},
     "testing.connectors": LEAVES | {"__init__", "hub"},

@@ -144,6 +144,10 @@ class Guard:
             raise self.denied(who, READ, bucket, prefix + "*")
         return scope
 
+    def readable_prefixes(self, who: Principal, bucket: str, prefix: str) -> list[str]:
+        """Return the prefixes of the keys that `who` may read in the table with this prefix. Raises Denied for none."""
+        return self.readable(who, bucket, prefix).within(prefix)
+
     def check_reader(self, who: Principal) -> None:
         """Raise Denied unless `who` may read something in some bucket, as a feed of all buckets requires."""
         self.check_valid(who)

@@ -54,6 +54,7 @@ SECTIONS = {
         "ttl": "Print the seconds until a key expires.",
         "keys": "List keys.",
         "scan": "List keys with their types and values.",
+        "sql": "Run SQL queries.",
         "import": "Import objects from an NDJSON, CSV, xlsx or Parquet file.",
         "export": "Export objects to an NDJSON, CSV, xlsx or Parquet file.",
         "watch": "Print changes as they happen.",

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import csv
 import json
 import os
+import re
 import sys
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -13,6 +15,7 @@ import click
 from crdtsync.daemon.escape import safe
 
 FORMS = ("table", "json", "ndjson")
+FORMULA = re.compile(r"(?!-\d+(\.\d+)?\Z)\s*[=+\-@]")
 
 
 def as_json(value: Any) -> str:
@@ -64,9 +67,10 @@ class Printer:
             click.echo(line)
 
 
-def table(rows: list[list[str]], columns: Sequence[str]) -> Iterable[str]:
-    """Yield the lines of a table with an upper-case header. The last column is not padded."""
-    grid = [[column.upper().replace("_", " ") for column in columns], *([safe(text) for text in row] for row in rows)]
+def table(rows: list[list[str]], columns: Sequence[str], headings_as_given: bool = False) -> Iterable[str]:
+    """Yield the lines of a table, by default with an upper-case header. The last column is not padded."""
+    headings = columns if headings_as_given else [column.upper().replace("_", " ") for column in columns]
+    grid = [[safe(text) for text in row] for row in (headings, *rows)]
     widths = [max(_width(row[at]) for row in grid) for at in range(len(columns))]
     for number, row in enumerate(grid):
         line = "  ".join([_padded(text, width) for text, width in zip(row[:-1], widths[:-1], strict=True)] + row[-1:])
@@ -78,6 +82,18 @@ def cell(value: Any) -> str:
     if value is None:
         return "-"
     return safe(value) if isinstance(value, str) else as_json(value)
+
+
+def print_csv(columns: Iterable[str], rows: Iterable[Iterable[Any]]) -> None:
+    """Print a header and rows as CSV. Text that a spreadsheet would run as a formula gets an apostrophe."""
+    writer = csv.writer(sys.stdout, lineterminator="\n")
+    writer.writerow(map(_csv_cell, columns))
+    writer.writerows(map(_csv_cell, row) for row in rows)
+
+
+def _csv_cell(value: Any) -> str:
+    text = "" if value is None else cell(value)
+    return "'" + text if isinstance(value, str) and FORMULA.match(text) else text
 
 
 def _width(text: str) -> int:

@@ -3,8 +3,10 @@
 `node.Node` is the entry point, and `aio` is its asyncio interface. It is built from:
 - `resources`: the store, its background threads and the TLS identity.
 - `local` and `operations`: the write path, and the checks of whether the node may be read or written.
-- `bucket`: the backend of the handles. `large_reads`, `chunked_read` and `bulk_reads` read without blocking writers.
+- `bucket`: the backend of the handles. `listings`, `large_reads`, `chunked_read` and `bulk_reads` read without blocking
+  writers.
 - `notifier`, `sessions`, `watcher`, `consumers`, `changes`: change notifications, tokens and the change feed.
+- `queries` and `query_source`: SQL queries, which the package `crdtsync.query` runs.
 - `network` and `engine_thread`: replication and membership.
 - `role`, `rounds` and `exchange`: whether a directory is an edge node's, and `sync_now` with its figures.
 - `maintenance`, with the jobs `reaper` and `escrow`: key expiry and bounded counters.

@@ -24,8 +24,12 @@ from crdtsync.handles.batches import CURRENT, DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import ROWS
 from crdtsync.handles.feed import ChangeBatch
 from crdtsync.node.consumers import IDLE_INTERVAL, Consumer, FeedReader
+from crdtsync.node.queries import Queries, pause_after
 from crdtsync.node.sessions import LOST_CHECK_INTERVAL
 from crdtsync.node.watcher import Watcher
+from crdtsync.query.live import AsyncLive, Seen, Update
+from crdtsync.query.request import Parameters, Request
+from crdtsync.query.results import Rows
 from crdtsync.threads import to_thread
 
 if TYPE_CHECKING:
@@ -48,6 +52,7 @@ class BlockingNode(Protocol):
     local: LocalReplica
     notifier: ChangeNotifier
     sessions: Sessions
+    queries: Queries
 
     def sync(self) -> None: ...
 
@@ -190,6 +195,24 @@ class AioNode:
         """Variant of Node.columns for `async for`."""
         return _pages(self._node.bucket(bucket).columns(prefix, type=type, rows=rows))
 
+    async def sql(
+        self, query: str, parameters: Parameters = (), *, timeout: float | None = None, bucket: str = DEFAULT_BUCKET
+    ) -> Rows:
+        """Async variant of Node.sql. Cancelling the task does not stop the query before its time limit."""
+        return await to_thread(self._node.bucket(bucket).sql, query, parameters, timeout=timeout)
+
+    async def index(self, table: str, *fields: str, drop: bool = False, bucket: str = DEFAULT_BUCKET) -> None:
+        """Async variant of Node.index."""
+        await to_thread(self._node.bucket(bucket).index, table, *fields, drop=drop)
+
+    def live(
+        self, query: str, parameters: Parameters = (), *, timeout: float | None = None, bucket: str = DEFAULT_BUCKET
+    ) -> AsyncLive:
+        """Variant of Node.live for `async for`. It does not occupy a thread while it waits."""
+        queries, request = self._node.queries, Request(self._node.bucket(bucket).name, query, parameters, timeout)
+        queries.prefixes(request)
+        return AsyncLive(partial(await_update, queries, request), queries.ended)
+
     def watch(
         self,
         prefix: str = "",
@@ -205,6 +228,23 @@ class AioNode:
     def consumer(self, name: str, prefix: str = "", **options: Any) -> AioConsumer:
         """Variant of Node.consumer for `async with` and `async for`. It does not occupy a thread while it waits."""
         return AioConsumer(self, partial(self._node.consumer, name, prefix, **options))
+
+
+async def await_update(
+    queries: Queries, request: Request, seen: Seen, seconds: float, run: Callable[..., Awaitable[Any]] = to_thread
+) -> Update:
+    """Async variant of Queries.wait. `run` calls a function on a thread."""
+    deadline, changed = time.monotonic() + seconds, WakeEvent(asyncio.get_running_loop())
+    with queries.watching(await run(queries.prefixes, request), changed.set):
+        while True:
+            began = time.monotonic()
+            update: Update = await run(queries.poll, request, seen)
+            now = time.monotonic()
+            if update.rows is not None or now >= deadline:
+                return update
+            seen = update.seen
+            await changed.next(deadline - now)
+            await asyncio.sleep(pause_after(began, now, deadline))
 
 
 async def _pages(pages: Iterator[Columns]) -> AsyncIterator[Columns]:

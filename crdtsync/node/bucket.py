@@ -25,7 +25,9 @@ from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
 from crdtsync.node.consumers import Consumer
 from crdtsync.node.ignored_batch import IgnoredBatch
+from crdtsync.node.listings import Listing
 from crdtsync.node.watcher import Watcher, start_watcher
+from crdtsync.query.request import Parameters, Request
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -36,6 +38,9 @@ from crdtsync.storage.summaries import SUMMARIZED
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
+    from crdtsync.node.queries import Queries
+    from crdtsync.query.live import Live
+    from crdtsync.query.results import Rows
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
     from crdtsync.storage.txn import Txn as StoreTxn
 
@@ -46,12 +51,13 @@ class Bucket(TypedAccessors, BulkCalls):
     """A named group of keys, with the same handles and listings as a node. Its first write creates it."""
 
     __slots__ = (
-        "_local", "_object", "_runner", "_store", "_sync_each", "depth_max", "key_bytes_max", "name", "value_bytes_max",
-        "writer",
+        "_local", "_object", "_queries", "_runner", "_store", "_sync_each", "depth_max", "key_bytes_max", "name",
+        "value_bytes_max", "writer",
     )  # fmt: skip
 
-    def __init__(self, local: LocalReplica, name: str) -> None:
+    def __init__(self, local: LocalReplica, name: str, queries: Queries) -> None:
         self.name = name
+        self._queries = queries
         self._local = local
         self._store = local.store
         self._sync_each = local.config.durability == "each"
@@ -359,29 +365,36 @@ class Bucket(TypedAccessors, BulkCalls):
             if more:
                 after = after or rows[-1][0]
 
-    def items(self, prefix: str = "") -> Iterator[Item]:
-        """Yield (key, type, value) of every object whose key starts with `prefix`, ordered by key and then type."""
-        start = self._prefix(prefix)
-        return (_item(head, rows) for head, rows in self.objects(start))
+    def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
+        """Yield (key, type, value) of every object whose key starts with `prefix`. See Node.items."""
+        listing = Listing(self._local, self.name, self._prefix(prefix), self.rows)
+        return listing.items(*self._checked(keys.check_range, start, stop), reverse)
 
-    def objects(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, list[Row]]]:
-        """Yield (object prefix, rows) of the non-empty objects after `after` (see keys.after_object), in order."""
-        more = True
-        while more:
-            rows, more = self._slice(prefix, after)
-            for head, below in groupby(rows, lambda row: row[0][: row[0].index(0) + 2]):
-                object_rows = list(below)
-                if more and object_rows[-1] is rows[-1]:  # the slice may end inside this object
-                    object_rows = self.rows(Place("", (), b"", head, ()))
-                after = keys.after_object(head)
-                if any(not row_dead(image) for _, image in object_rows):
-                    yield head, object_rows
+    def objects(
+        self, prefix: bytes, after: bytes = b"", before: bytes = b"", reverse: bool = False
+    ) -> Iterator[tuple[bytes, list[Row]]]:
+        """Yield (object prefix, rows) of the non-empty objects between two row keys (see keys.after_object)."""
+        return Listing(self._local, self.name, prefix, self.rows).objects(after, before, reverse)
 
     def _prefix(self, prefix: str) -> bytes:
         try:
             return keys.check_prefix(prefix)
         except InvalidKey as error:
             raise self.refused(error) from None
+
+    # -- queries
+
+    def sql(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Rows:
+        """Run a `select` over this bucket's records. See Node.sql."""
+        return self._queries.run(Request(self.name, query, parameters, timeout))
+
+    def index(self, table: str, *fields: str, drop: bool = False) -> None:
+        """Create or drop an index of a table in this bucket. See Node.index."""
+        self._queries.index(self.name, table, fields, drop)
+
+    def live(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Live:
+        """Follow the result of a query over this bucket's records. See Node.live."""
+        return self._queries.live(Request(self.name, query, parameters, timeout))
 
     # -- position and changes
 
@@ -421,8 +434,3 @@ class Bucket(TypedAccessors, BulkCalls):
 
     def __repr__(self) -> str:
         return f"<bucket {self.name!r} of {self._store.node!r}>"
-
-
-def _item(head: bytes, rows: list[Row]) -> Item:
-    info = TYPES[head[-1:]]
-    return Item(head[:-2].decode(), info.name, info.plain(rows, len(head)))

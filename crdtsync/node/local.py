@@ -53,7 +53,7 @@ class LocalReplica:
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
         self.holdings = Holdings(self)
         self.notifier = ChangeNotifier(store)
-        self.sessions = Sessions(self, self.notifier)
+        self.sessions: Sessions = Sessions(self, self.notifier)
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
         self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked

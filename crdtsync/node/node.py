@@ -28,11 +28,15 @@ from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
 from crdtsync.node.maintenance import Job, Maintenance
+from crdtsync.node.queries import Queries
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
 from crdtsync.node.status import status
 from crdtsync.node.watcher import W, Watcher, start_watcher
+from crdtsync.query.live import Live
+from crdtsync.query.request import Parameters, Request
+from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 
 if TYPE_CHECKING:
@@ -95,6 +99,7 @@ class Node(TypedAccessors, BulkCalls):
         self._store = self._resources.store
         self.local = LocalReplica(self._store, config)
         self.notifier, self.sessions = self.local.notifier, self.local.sessions
+        self.queries = Queries(self.local, self.bucket, self._resources.path)
         self._buckets: dict[str, Bucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
         self._object = self._default._object
@@ -115,6 +120,7 @@ class Node(TypedAccessors, BulkCalls):
             self.local.escrow.before_start()
             self._connect(transport, lambda: while_waiting(self), progress)
             self._maintenance.start()
+            self.queries.resume()
         except BaseException:
             self.close()
             raise
@@ -157,11 +163,11 @@ class Node(TypedAccessors, BulkCalls):
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
-                bucket = Bucket(self.local, keys.check_bucket(name))
+                bucket = Bucket(self.local, keys.check_bucket(name), self.queries)
             except CrdtsyncError as error:
                 raise self.local.refused(error) from None
             if len(self._buckets) < self.config.buckets_max:  # further buckets cannot be written to anyway
-                bucket = self._buckets.setdefault(name, bucket)
+                bucket = self._buckets.setdefault(bucket.name, bucket)
         return bucket
 
     def buckets(self) -> list[str]:
@@ -181,9 +187,13 @@ class Node(TypedAccessors, BulkCalls):
         """
         return self._default.keys(prefix, after)
 
-    def items(self, prefix: str = "") -> Iterator[Item]:
-        """Yield (key, type, value) of every object whose key starts with `prefix`, ordered by key and then type."""
-        return self._default.items(prefix)
+    def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
+        """Yield (key, type, value) of every object whose key starts with `prefix`, ordered by key and then type.
+
+        `start` and `stop` are whole keys, which need not exist. They limit the listing to start <= key < stop, in UTF-8
+        byte order; an empty one sets no limit. `reverse` yields the same objects, the last one first.
+        """
+        return self._default.items(prefix, start=start, stop=stop, reverse=reverse)
 
     def delete(self, key: str, type: str | None = None) -> None:
         """Remove every object that this replica has seen under a key, or only the one of type `type` ("orset", ...).
@@ -216,6 +226,33 @@ class Node(TypedAccessors, BulkCalls):
         if ignored_by:
             return IgnoredBatch(self.local, None, sync, request_id, ignored_by)
         return BatchScope(self.local, None, sync, request_id)
+
+    # -- queries
+
+    def sql(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Rows:
+        """Run a `select` over this node's records, and return a list of dicts. It sees all earlier writes of this node.
+
+        The table `product` is the keys that start with "product:". Its columns are `_key`, the rest of the key, and the
+        records' fields. `parameters` is a list for `?`, or a dict for `:name`. `timeout` is in seconds, and is
+        `query_timeout` by default. docs/guide/queries.md describes the dialect.
+
+        Raises QueryError, QueryTimeout, QueryTooLarge, IndexFailed and BucketNotHeld.
+        """
+        return self.queries.run(Request(DEFAULT_BUCKET, query, parameters, timeout))
+
+    def index(self, table: str, *fields: str, drop: bool = False) -> None:
+        """Make queries on this node fast that look up or sort a table by these fields. `drop` removes the index.
+
+        It returns when the index is built, and does nothing if it exists. Raises InvalidKey, QueryError, IndexFailed.
+        """
+        self._default.index(table, *fields, drop=drop)
+
+    def live(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Live:
+        """Return an iterator that yields the result of a query now, and again whenever it has changed.
+
+        The arguments are those of `sql`; `timeout` limits each run. It ends when it or the node is closed.
+        """
+        return self._default.live(query, parameters, timeout=timeout)
 
     # -- position and changes
 
@@ -561,6 +598,7 @@ class Node(TypedAccessors, BulkCalls):
                 if self._network is not None:
                     steps.callback(self._network.stop)
                 steps.callback(self._maintenance.stop)
+                steps.callback(self.queries.close)
                 for part in list(self.attached):
                     steps.callback(part.close)
                 self.local.refuse_writes(_closed)
@@ -593,8 +631,9 @@ class Attached(Protocol):
 # Closing a node waits for these threads, and for calls in progress in these packages, such as a sync or a backup.
 AWAITED_THREADS = (
     "crdtsync-engine", "crdtsync-flusher", "crdtsync-checkpointer", "crdtsync-transport", MAINTENANCE_THREAD,
+    "crdtsync-query",
 )  # fmt: skip
-AWAITED_PACKAGES = ("crdtsync.storage.", "crdtsync.backup.")
+AWAITED_PACKAGES = ("crdtsync.storage.", "crdtsync.backup.", "crdtsync.query.")
 TransportFactory = Callable[[Config], "Transport"]
 _OPEN: weakref.WeakSet[Node] = weakref.WeakSet()
 

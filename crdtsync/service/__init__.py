@@ -4,7 +4,7 @@
     interceptor  admission, counters and error mapping for every call
     gate         access control: the rule of each method, and who is calling
     workers      decides whether work runs on the event loop or on a thread
-    data         the Data service, with `apply`, `apply_stream`, `read`, `scan`, `watch`, `consumers` and `tokens`
+    data         the Data service, with `apply`, `apply_stream`, `read`, `scan`, `sql`, `watch`, `consumers`, `tokens`
     admin        the Admin service, with `access`
     values       Value messages <-> Python values and canonical bytes; `encode` builds them from rows
     operations   Operation messages -> validated operations; `places` does the same for Place messages

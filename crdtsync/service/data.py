@@ -17,6 +17,7 @@ from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.places import Places
 from crdtsync.service.read import QUICK_QUERIES, QueryRunner, TooManyRows
 from crdtsync.service.scan import Scan
+from crdtsync.service.sql import Sql
 from crdtsync.service.tokens import Tokens
 from crdtsync.service.watch import Watches
 from crdtsync.transport.pb import data_pb2 as pb
@@ -40,6 +41,7 @@ class Data:
         self._tokens = Tokens(node, config, calls, workers)
         self._applier = Applier(node, calls, workers, operations, self._tokens, gate)
         self._queries = QueryRunner(config, places, operations)
+        self._sql = Sql(node, config, calls, workers, gate)
         self._watches = Watches(node, config, calls, workers, gate)
         self._consumers = Consumers(node, config, calls, workers, gate)
 
@@ -52,6 +54,8 @@ class Data:
             "ApplyStream": calls.bidi_stream("Data.ApplyStream", self.apply_stream),
             "Read": calls.unary("Data.Read", self.read),
             "Scan": calls.server_stream("Data.Scan", self.scan),
+            "Sql": calls.unary("Data.Sql", self.sql),
+            "Index": calls.unary("Data.Index", self._sql.index),
             "Watch": calls.server_stream("Data.Watch", self.watch),
             "Consume": calls.unary("Data.Consume", self.consume),
             "Consumers": calls.unary("Data.Consumers", self.consumers),
@@ -149,6 +153,13 @@ class Data:
                 raise Unavailable("The server is stopping.", hint="Resume at another node from the last cursor.")
             page = await self._workers.run(listing.page)
             await write(context, page.SerializeToString(), self._config.stall_max)
+
+    async def sql(self, data: bytes, context: Any) -> bytes:
+        """Run a SQL query."""
+        request, parameters = await self._workers.run_by_size(len(data), self._sql.read, data)
+        if request.after:
+            await self._tokens.wait_for(request.after, context)
+        return await self._sql.query(request, parameters, context)
 
     async def watch(self, data: bytes, context: Any) -> None:
         """Stream changes."""

@@ -44,6 +44,8 @@ RULES: dict[str, tuple[str, ...]] = {
     "Data.ApplyStream": BY_KEY,
     "Data.Read": BY_KEY,
     "Data.Scan": BY_KEY,
+    "Data.Sql": BY_KEY,
+    "Data.Index": BY_KEY,
     "Data.Watch": BY_KEY,
     "Data.Consume": BY_KEY,
     "Data.Consumers": BY_KEY,

@@ -1,6 +1,6 @@
 """Scan: the keys or objects of a bucket in order, in pages that each carry a cursor.
 
-A cursor is the version byte 1, the CRC-32 of the rest, and a row key that sorts after the last item.
+A cursor is the version byte 1, the CRC-32 of the rest, and a row key just past the last item, in the scan's direction.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.access.policy import EVERYTHING, Scope
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.errors import InvalidToken
+from crdtsync.errors import BadRequest, InvalidToken
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
@@ -30,7 +30,7 @@ class Scan:
     """One scan in progress."""
 
     def __init__(self, bucket: Bucket, request: pb.ScanRequest, config: ServeConfig, scope: Scope) -> None:
-        """`scope` has the keys that the caller may read. Raises InvalidKey, InvalidValue or InvalidToken."""
+        """`scope` has the keys that the caller may read. Raises BadRequest, InvalidKey, InvalidValue, InvalidToken."""
         self.scope = scope  # may be narrowed between pages
         self._bucket, self._config = bucket, config
         self._encoder = PACKED if request.packed else PLAIN
@@ -38,16 +38,25 @@ class Scan:
         keys.check_prefix(request.prefix)
         prefixes, after = [each.encode() for each in scope.within(request.prefix)], read_cursor(request.cursor)
         code = code_of(request.type) if request.type else b""
+        start, stop = keys.check_range(request.start, request.stop)
+        self._reverse, self._ranged = request.reverse, bool(start or stop or request.reverse)
+        if request.reverse:
+            prefixes.reverse()
+            self._range = start, min(filter(None, (stop, after)), default=b"")
+        else:
+            self._range = max(start, after), stop
         if request.keys_only and not code:
+            if self._ranged:
+                raise BadRequest("keys_only needs a type to go with start, stop or reverse.")
             listings = [_names(bucket, prefix, after) for prefix in prefixes]
         else:
-            listings = [self._items(bucket, prefix, after, code, request.keys_only) for prefix in prefixes]
+            listings = [self._items(bucket, prefix, code, request.keys_only) for prefix in prefixes]
         self._found = chain.from_iterable(listings)
         self.ended = False
 
     def page(self) -> pb.ScanResponse:
         """Return the next page of about `page_bytes`. It is empty at the end."""
-        response = pb.ScanResponse()
+        response = pb.ScanResponse(ranged=self._ranged)
         size, position = 0, b""
         while size < self._config.page_bytes and self._left != 0:
             item, after = next(self._found, (None, position))
@@ -66,16 +75,14 @@ class Scan:
             response.cursor = make_cursor(position)
         return response
 
-    def _items(
-        self, bucket: Bucket, prefix: bytes, after: bytes, code: bytes, keys_only: bool
-    ) -> Iterator[tuple[pb.Item, bytes]]:
-        for head, rows in bucket.objects(prefix, after):
+    def _items(self, bucket: Bucket, prefix: bytes, code: bytes, keys_only: bool) -> Iterator[tuple[pb.Item, bytes]]:
+        for head, rows in bucket.objects(prefix, *self._range, self._reverse):
             if code and head[-1:] != code:
                 continue
             item = pb.Item(key=head[:-2].decode(), type=TYPES[head[-1:]].name)
             if not keys_only:
                 set_value(item, self._encoder, head[-1:], rows, len(head), self._config.message_bytes_max // 2)
-            yield item, keys.after_object(head)
+            yield item, head if self._reverse else keys.after_object(head)
 
 
 def _names(bucket: Bucket, prefix: bytes, after: bytes) -> Iterator[tuple[pb.Item, bytes]]:

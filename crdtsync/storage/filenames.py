@@ -11,10 +11,11 @@ from crdtsync.storage.integrity.clean_shutdown import STATE_FILE, STATE_FILE_TEM
 STAGE = ".restoring"  # where a restore builds the store
 SCRATCH = ".merging"  # where a chain of backups is restored before it is merged
 RECEIVED = ".received-"  # prefix of the directories that hold backups uploaded for a merge
+QUERY = "query"  # the directory of the index for SQL queries
 SOCKET = "admin.sock"  # the admin socket; left behind if the node is killed
 
 OWN = frozenset((
-    MARKER, f"{MARKER}.new", LOCK, JOURNAL, STATE_FILE, STATE_FILE_TEMP, SOCKET, STAGE, SCRATCH,
+    MARKER, f"{MARKER}.new", LOCK, JOURNAL, STATE_FILE, STATE_FILE_TEMP, SOCKET, QUERY, STAGE, SCRATCH,
     *(TABLE + ending for ending in ("", "-lock", ".new", ".new-lock", ".damaged")),
 ))  # fmt: skip
 

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 THREADS = 16  # for handlers; metrics and health checks do not wait for them
+QUERY_THREADS = 4  # for SQL queries, so that slow ones hold up no other request
 STOPPING = "The server is stopping."
 
 
@@ -38,6 +39,7 @@ class Context:
         self.probes, self.logins = Probes(self.health), Logins()
         self.streams: set[Callable[[], None]] = set()  # wakes each open stream
         self.pool = ThreadPool(THREADS, "crdtsync-http-call")
+        self.query_pool = ThreadPool(QUERY_THREADS, "crdtsync-http-sql")
         self._opened: tuple[Node, Guard] | None = None
 
     def add_node(self, node: Node) -> None:
@@ -116,6 +118,10 @@ class Call:
     def run(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
         """Run a blocking call off the event loop."""
         return asyncio.get_running_loop().run_in_executor(self.context.pool, partial(work, *args, **kwargs))
+
+    def run_query(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
+        """Like `run`, for the work of a SQL query."""
+        return asyncio.get_running_loop().run_in_executor(self.context.query_pool, partial(work, *args, **kwargs))
 
 
 def no_hub() -> NotOffered:

@@ -39,6 +39,9 @@ STATUS: dict[type[Exception], int] = {
     e.BucketNotHeld: 421,
     e.BucketLoading: 503,
     e.WaitTimeout: 504,
+    e.QueryTimeout: 504,
+    e.QueryTooLarge: 413,
+    e.IndexFailed: 503,
     e.DiskFull: 507,
 }
 

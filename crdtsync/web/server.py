@@ -59,6 +59,7 @@ class HttpServer:
         self._context.stop()
         self._listener.close()
         self._context.pool.shutdown(wait=False)
+        self._context.query_pool.shutdown(wait=False)
         self._context.stop()  # for the audit entries of those last requests
 
     def __enter__(self) -> HttpServer:

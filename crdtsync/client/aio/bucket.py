@@ -10,7 +10,7 @@ from crdtsync.client.aio.connection import AsyncBatch, AsyncConnection
 from crdtsync.client.aio.consumer import AsyncConsumer
 from crdtsync.client.aio.handles import AsyncObjects
 from crdtsync.client.aio.watcher import AsyncWatcher
-from crdtsync.client.core import rpcs
+from crdtsync.client.core import rpcs, sql
 from crdtsync.client.core.effects import Steps
 from crdtsync.client.core.retry import Caller
 from crdtsync.datatypes.registry import DELETE, everything_under
@@ -20,6 +20,9 @@ from crdtsync.handles import Item
 from crdtsync.handles.batches import CURRENT, Operation, is_batched
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.removal import stepwise
+from crdtsync.query.live import AsyncLive
+from crdtsync.query.request import Parameters
+from crdtsync.query.results import Rows
 from crdtsync.rows import keys, values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
@@ -103,19 +106,36 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
         self._checked(keys.check_prefix, prefix)
         return self._pages(prefix, True)
 
-    def items(self, prefix: str = "") -> AsyncIterator[Item]:
-        """Iterate over (key, type, value) of the objects whose key starts with `prefix`, by key and then type."""
+    def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> AsyncIterator[Item]:
+        """Iterate over (key, type, value) of the objects whose key starts with `prefix`. See Client.items."""
         self._checked(keys.check_prefix, prefix)
-        return self._pages(prefix, False)
+        self._checked(keys.check_range, start, stop)
+        return self._pages(prefix, False, rpcs.KeyRange(start, stop, bool(reverse)))
 
-    async def _pages(self, prefix: str, keys_only: bool) -> AsyncIterator[Any]:
+    async def _pages(self, prefix: str, keys_only: bool, within: rpcs.KeyRange = rpcs.ALL_KEYS) -> AsyncIterator[Any]:
         cursor = b""
         while True:
-            items, cursor = await self.rpc(rpcs.page, prefix, cursor, keys_only)
+            items, cursor = await self.rpc(rpcs.page, prefix, cursor, keys_only, within)
             for item in items:
                 yield item
             if not cursor:
                 return
+
+    async def sql(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Rows:
+        """Run a `select` over this bucket's records. See Client.sql."""
+        caller = self._conn.caller
+        return await self._conn.run(sql.run(caller, sql.request_of(caller, self.name, query, parameters, timeout)))
+
+    async def index(self, table: str, *fields: str, drop: bool = False) -> None:
+        """Create or drop an index of a table in this bucket. See Client.index."""
+        await self.rpc(sql.index, table, fields, drop)
+
+    def live(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> AsyncLive:
+        """Follow the result of a query over this bucket's records, with `async for`. See Client.live."""
+        conn, caller = self._conn, self._conn.caller
+        caller.check()
+        request = sql.request_of(caller, self.name, query, parameters, timeout)
+        return AsyncLive(lambda seen, wait: conn.run(sql.poll(caller, request, seen, wait)), lambda: caller.closed)
 
     async def clock(self) -> dict[int, int]:
         """Return the node's version vector for this bucket: {actor id: number of events}."""

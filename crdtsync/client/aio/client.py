@@ -30,6 +30,9 @@ from crdtsync.handles import Item
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo, ConsumerOptions
 from crdtsync.keywords import ConnectSettings
+from crdtsync.query.live import AsyncLive
+from crdtsync.query.request import Parameters
+from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 
@@ -108,9 +111,21 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         """As Client.keys, for `async for`."""
         return self._default.keys(prefix)
 
-    def items(self, prefix: str = "") -> AsyncIterator[Item]:
+    def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> AsyncIterator[Item]:
         """As Client.items, for `async for`."""
-        return self._default.items(prefix)
+        return self._default.items(prefix, start=start, stop=stop, reverse=reverse)
+
+    async def sql(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Rows:
+        """As Client.sql."""
+        return await self._default.sql(query, parameters, timeout=timeout)
+
+    async def index(self, table: str, *fields: str, drop: bool = False) -> None:
+        """As Client.index."""
+        await self._default.index(table, *fields, drop=drop)
+
+    def live(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> AsyncLive:
+        """As Client.live, for `async for`."""
+        return self._default.live(query, parameters, timeout=timeout)
 
     async def delete(self, key: str, type: str | None = None) -> None:
         """As Client.delete."""

@@ -21,6 +21,7 @@ from crdtsync.errors import (
     CrdtsyncError,
     Denied,
     InvalidToken,
+    NotOffered,
     ValueTooLarge,
     WaitTimeout,
 )
@@ -206,14 +207,30 @@ class Listing(NamedTuple):
     cursor: bytes  # the start of the next page; empty after the last
 
 
-def page(caller: Caller, bucket: str, prefix: str, cursor: bytes, keys_only: bool) -> Steps[Listing]:
+class KeyRange(NamedTuple):
+    """The arguments of `items` that limit and order a listing."""
+
+    start: str = ""
+    stop: str = ""
+    reverse: bool = False
+
+
+ALL_KEYS = KeyRange()
+
+
+def page(
+    caller: Caller, bucket: str, prefix: str, cursor: bytes, keys_only: bool, within: KeyRange = ALL_KEYS
+) -> Steps[Listing]:
     """Return the next page of a bucket's keys or objects."""
     limit = caller.config.page_items
     request = pb.ScanRequest(
-        bucket=bucket, prefix=prefix, cursor=cursor, limit=limit, keys_only=keys_only, packed=True
+        bucket=bucket, prefix=prefix, cursor=cursor, limit=limit, keys_only=keys_only, packed=True, **within._asdict()
     ).SerializeToString()
     _, answers, complete = yield from caller.make(Call("Scan", request, bucket=bucket, pages=True))
     responses = [caller.read(pb.ScanResponse, answer) for answer in answers]
+    if within != ALL_KEYS and not all(response.ranged for response in responses):
+        error = NotOffered("The node's version has no start, stop or reverse for listings.", hint="Upgrade the node.")
+        raise caller.counters.refused(error)
     received = [item for response in responses for item in response.items]
     decode: Callable[[pb.Item], str | Item] = _key_of if keys_only else item_of
     if caller.session.mode == "reads":

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.client.core import rpcs
+from crdtsync.client.core import rpcs, sql
 from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.consumer import RemoteConsumer
 from crdtsync.client.sync.watcher import RemoteWatcher
@@ -17,6 +17,9 @@ from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_item
 from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.maps import H
 from crdtsync.handles.removal import remove_in_steps
+from crdtsync.query.live import Live
+from crdtsync.query.request import Parameters
+from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
@@ -161,14 +164,15 @@ class RemoteBucket(TypedAccessors, BulkCalls):
         """Iterate over the non-empty keys that start with `prefix`, once each, in UTF-8 byte order."""
         return self._pages(self._prefix(prefix), True)
 
-    def items(self, prefix: str = "") -> Iterator[Item]:
-        """Iterate over (key, type, value) of the objects whose key starts with `prefix`, by key and then type."""
-        return self._pages(self._prefix(prefix), False)
+    def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
+        """Iterate over (key, type, value) of the objects whose key starts with `prefix`. See Client.items."""
+        self._checked(keys.check_range, start, stop)
+        return self._pages(self._prefix(prefix), False, rpcs.KeyRange(start, stop, bool(reverse)))
 
-    def _pages(self, prefix: str, keys_only: bool) -> Iterator[Any]:
+    def _pages(self, prefix: str, keys_only: bool, within: rpcs.KeyRange = rpcs.ALL_KEYS) -> Iterator[Any]:
         cursor = b""
         while True:
-            items, cursor = self._conn.run(rpcs.page(self._conn.caller, self.name, prefix, cursor, keys_only))
+            items, cursor = self._conn.run(rpcs.page(self._conn.caller, self.name, prefix, cursor, keys_only, within))
             yield from items
             if not cursor:
                 return
@@ -179,6 +183,24 @@ class RemoteBucket(TypedAccessors, BulkCalls):
         except InvalidKey as error:
             raise self.refused(error) from None
         return prefix
+
+    # -- queries
+
+    def sql(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Rows:
+        """Run a `select` over this bucket's records. See Client.sql."""
+        caller = self._conn.caller
+        return self._conn.run(sql.run(caller, sql.request_of(caller, self.name, query, parameters, timeout)))
+
+    def index(self, table: str, *fields: str, drop: bool = False) -> None:
+        """Create or drop an index of a table in this bucket. See Client.index."""
+        self._conn.run(sql.index(self._conn.caller, self.name, table, fields, drop))
+
+    def live(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Live:
+        """Follow the result of a query over this bucket's records. See Client.live."""
+        conn, caller = self._conn, self._conn.caller
+        caller.check()
+        request = sql.request_of(caller, self.name, query, parameters, timeout)
+        return Live(lambda seen, seconds: conn.run(sql.poll(caller, request, seen, seconds)), lambda: caller.closed)
 
     # -- position and changes
 

@@ -23,6 +23,9 @@ from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo, ConsumerOptions
 from crdtsync.handles.maps import H
 from crdtsync.keywords import ConnectSettings
+from crdtsync.query.live import Live
+from crdtsync.query.request import Parameters
+from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 
 
@@ -106,12 +109,31 @@ class Client(TypedAccessors, BulkCalls):
         """
         return self._default.keys(prefix)
 
-    def items(self, prefix: str = "") -> Iterator[Item]:
+    def items(self, prefix: str = "", *, start: str = "", stop: str = "", reverse: bool = False) -> Iterator[Item]:
         """Iterate over (key, type, value) of the objects whose key starts with `prefix`, by key and then type.
 
-        Raises ValueTooLarge at an object that is too large for one response.
+        `start`, `stop` and `reverse` are as in Node.items. Raises ValueTooLarge at an object that is too large for one
+        response.
         """
-        return self._default.items(prefix)
+        return self._default.items(prefix, start=start, stop=stop, reverse=reverse)
+
+    def sql(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Rows:
+        """Run a `select` on the node, over the records that this client may read. See Node.sql.
+
+        `timeout` cannot exceed the node's `query_timeout`, and the result must fit into one response.
+        """
+        return self._default.sql(query, parameters, timeout=timeout)
+
+    def index(self, table: str, *fields: str, drop: bool = False) -> None:
+        """Create or drop an index on the node in use, and on no other. See Node.index."""
+        self._default.index(table, *fields, drop=drop)
+
+    def live(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Live:
+        """Return an iterator that yields the result of a query now, and again whenever it has changed.
+
+        It continues at another node if this one fails. See Node.live.
+        """
+        return self._default.live(query, parameters, timeout=timeout)
 
     def delete(self, key: str, type: str | None = None) -> None:
         """Delete the objects that the node has under a key, or only the one of `type` (such as "orset")."""

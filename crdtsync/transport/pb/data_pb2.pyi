@@ -284,7 +284,7 @@ class Item(_message.Message):
     def __init__(self, key: _Optional[str] = ..., type: _Optional[str] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., omitted: bool = ...) -> None: ...
 
 class ScanRequest(_message.Message):
-    __slots__ = ("bucket", "prefix", "cursor", "limit", "keys_only", "type", "after", "packed", "instance")
+    __slots__ = ("bucket", "prefix", "cursor", "limit", "keys_only", "type", "after", "packed", "start", "stop", "reverse", "instance")
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
@@ -293,6 +293,9 @@ class ScanRequest(_message.Message):
     TYPE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     PACKED_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    STOP_FIELD_NUMBER: _ClassVar[int]
+    REVERSE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     bucket: str
     prefix: str
@@ -302,18 +305,94 @@ class ScanRequest(_message.Message):
     type: str
     after: str
     packed: bool
+    start: str
+    stop: str
+    reverse: bool
     instance: int
-    def __init__(self, bucket: _Optional[str] = ..., prefix: _Optional[str] = ..., cursor: _Optional[bytes] = ..., limit: _Optional[int] = ..., keys_only: bool = ..., type: _Optional[str] = ..., after: _Optional[str] = ..., packed: bool = ..., instance: _Optional[int] = ...) -> None: ...
+    def __init__(self, bucket: _Optional[str] = ..., prefix: _Optional[str] = ..., cursor: _Optional[bytes] = ..., limit: _Optional[int] = ..., keys_only: bool = ..., type: _Optional[str] = ..., after: _Optional[str] = ..., packed: bool = ..., start: _Optional[str] = ..., stop: _Optional[str] = ..., reverse: bool = ..., instance: _Optional[int] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
-    __slots__ = ("items", "cursor", "deadlines")
+    __slots__ = ("items", "cursor", "deadlines", "ranged")
     ITEMS_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     DEADLINES_FIELD_NUMBER: _ClassVar[int]
+    RANGED_FIELD_NUMBER: _ClassVar[int]
     items: _containers.RepeatedCompositeFieldContainer[Item]
     cursor: bytes
     deadlines: bool
-    def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., deadlines: bool = ...) -> None: ...
+    ranged: bool
+    def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., deadlines: bool = ..., ranged: bool = ...) -> None: ...
+
+class SqlRequest(_message.Message):
+    __slots__ = ("bucket", "query", "parameters", "named_parameters", "timeout_ms", "after", "packed", "token", "live", "version", "digest", "wait_ms", "instance")
+    class NamedParametersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: Value
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Value, _Mapping]] = ...) -> None: ...
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    QUERY_FIELD_NUMBER: _ClassVar[int]
+    PARAMETERS_FIELD_NUMBER: _ClassVar[int]
+    NAMED_PARAMETERS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    PACKED_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LIVE_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    bucket: str
+    query: str
+    parameters: _containers.RepeatedCompositeFieldContainer[Value]
+    named_parameters: _containers.MessageMap[str, Value]
+    timeout_ms: int
+    after: str
+    packed: bool
+    token: bool
+    live: bool
+    version: bytes
+    digest: bytes
+    wait_ms: int
+    instance: int
+    def __init__(self, bucket: _Optional[str] = ..., query: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Value, _Mapping]]] = ..., named_parameters: _Optional[_Mapping[str, Value]] = ..., timeout_ms: _Optional[int] = ..., after: _Optional[str] = ..., packed: bool = ..., token: bool = ..., live: bool = ..., version: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., instance: _Optional[int] = ...) -> None: ...
+
+class SqlResponse(_message.Message):
+    __slots__ = ("columns", "rows", "token", "version", "digest", "unchanged")
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    columns: _containers.RepeatedScalarFieldContainer[str]
+    rows: _containers.RepeatedCompositeFieldContainer[Value]
+    token: str
+    version: bytes
+    digest: bytes
+    unchanged: bool
+    def __init__(self, columns: _Optional[_Iterable[str]] = ..., rows: _Optional[_Iterable[_Union[Value, _Mapping]]] = ..., token: _Optional[str] = ..., version: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., unchanged: bool = ...) -> None: ...
+
+class IndexRequest(_message.Message):
+    __slots__ = ("bucket", "table", "fields", "drop", "instance")
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    DROP_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    bucket: str
+    table: str
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    drop: bool
+    instance: int
+    def __init__(self, bucket: _Optional[str] = ..., table: _Optional[str] = ..., fields: _Optional[_Iterable[str]] = ..., drop: bool = ..., instance: _Optional[int] = ...) -> None: ...
+
+class IndexResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class WatchRequest(_message.Message):
     __slots__ = ("bucket", "all_buckets", "prefix", "after", "no_values", "packed", "heartbeat_ms", "records", "instance")

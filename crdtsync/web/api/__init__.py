@@ -6,7 +6,7 @@ from functools import cache
 from typing import Any
 
 from crdtsync.web import openapi
-from crdtsync.web.api import access, changes, cluster, hub, hub_history, reads, writes
+from crdtsync.web.api import access, changes, cluster, hub, hub_history, reads, sql, writes
 from crdtsync.web.context import Call
 from crdtsync.web.routing import PUBLIC, Routes
 
@@ -29,6 +29,7 @@ ROUTES = (
     *reads.routes,
     *writes.routes,
     *changes.routes,
+    *sql.routes,
     *cluster.routes,
     *access.routes,
     *hub.routes,

@@ -104,7 +104,7 @@ class Feed(StreamingResponse):
                 scope = call.guard.readable(call.authorize(), self._bucket, watcher.prefix)
                 ending = not follow and not watcher.ready
                 if ending or time.monotonic() >= due:
-                    yield await call.run(lambda: _event("heartbeat", {}, watcher.token))
+                    yield await call.run(lambda: event("heartbeat", {}, watcher.token))
                     due = time.monotonic() + heartbeat
                     if ending:
                         return
@@ -114,7 +114,7 @@ class Feed(StreamingResponse):
                     call.guard.readable(call.authorize(), self._bucket, watcher.prefix)  # it may follow a revocation
                     yield chunk
         except CrdtsyncError as error:
-            yield _event("failure", describe(error)[1])
+            yield event("failure", describe(error)[1])
 
     def _gather(self, scope: Scope) -> bytes:
         """Return the events of the pending changes. Raises SlowConsumer, TokenTooOld or Closed."""
@@ -123,7 +123,7 @@ class Feed(StreamingResponse):
             if len(chunk) > CHUNK_BYTES or (change := self._watcher.next(0)) is None:
                 break
             if scope.allows(change.key):
-                chunk += _event("change", _changed(change), change.token)
+                chunk += event("change", _changed(change), change.token)
         if self._watcher.closed and not chunk:
             raise Closed("The node has been closed.", hint="Resume at another node from the last event's id.")
         return bytes(chunk)
@@ -137,6 +137,7 @@ def _changed(change: Change) -> Changed:
     )  # fmt: skip
 
 
-def _event(name: str, data: Any, token: str = "") -> bytes:
+def event(name: str, data: Any, token: str = "") -> bytes:
+    """Return one server-sent event."""
     head = f"event: {name}\nid: {token}\n" if token else f"event: {name}\n"
     return b"%sdata: %s\n\n" % (head.encode(), msgspec.json.encode(data))

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import csv
 import functools
 import getpass
 import os
-import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -17,7 +15,7 @@ from typing import Any
 import click
 
 from crdtsync.cli.options import Decorator, Duration, Function, Instant, Integer, Remote, connection_options
-from crdtsync.cli.output import FORMS, Printer, as_json, cell, say, table
+from crdtsync.cli.output import FORMS, Printer, as_json, cell, print_csv, say, table
 from crdtsync.daemon.escape import safe
 from crdtsync.hub.units import Seconds
 
@@ -26,7 +24,6 @@ CELL_MAX = 160  # characters of a table's cell
 TABLE_ROWS = 50
 BLANK = " "  # a cell that is left empty, not one without a value
 TIMES = {"time", "received", "minute", "deadline", "closed", "last_sync", "started", "heartbeat"}
-FORMULA = re.compile(r"(?!-\d+(\.\d+)?$)\s*[=+\-@]")
 
 
 class Since(Instant):
@@ -177,14 +174,9 @@ def print_rows(output: str, rows: Iterable[Row], columns: Sequence[str], empty: 
 
 
 def _print_csv(rows: Iterable[Row], columns: Sequence[str]) -> None:
-    remaining, writer = iter(rows), csv.writer(sys.stdout, lineterminator="\n")
+    remaining = iter(rows)
     first = next(remaining, None)
-    writer.writerow(first or columns)
-    if first is not None:
-        writer.writerows([_csv_cell(row[name]) for name in first] for row in chain([first], remaining))
-
-
-def _csv_cell(value: Any) -> str:
-    """Text that a spreadsheet would run as a formula gets an apostrophe."""
-    text = "" if value is None else cell(value)
-    return "'" + text if isinstance(value, str) and FORMULA.match(text) else text
+    if first is None:
+        print_csv(columns, [])
+    else:
+        print_csv(first, ([row[name] for name in first] for row in chain([first], remaining)))

@@ -1,0 +1,17 @@
+"""SQL over a node's records. docs/design/queries.md gives the reasons.
+
+A table is the records under a key prefix: `product:A-1` is the row of `product` whose `_key` is "A-1". The node copies
+the tables that queries name into a SQLite database, the *index*, and keeps them current from the change feed.
+
+    values, decimals, types      values as SQLite's cells, and back
+    tables, database             the copies of records in SQLite
+    feed                         keeps tables in step with a store
+    tokens, parser, syntax       the text of a query as a tree, with `expression_parser`
+    compiler                     the tree as SQL for SQLite, with `expressions`, `operators`, `functions` and `scopes`
+    parameters, readers          bind and run that SQL within its limits, with `callbacks`
+    copies, saved, engine        put these together for a node, and keep the index over a restart
+    request, results, live       what callers pass and get, also those of a remote node
+
+The index is never the only copy of anything, so whatever goes wrong with it is repaired by copying again.
+Only `request`, `results` and `live` are imported before the first query.
+"""

@@ -1,0 +1,346 @@
+"""Compiles a parsed query to the SQL that SQLite runs on the tables of the index.
+
+Every name is resolved here and replaced by a generated one. Of the caller's text, only literals and known keywords
+reach SQLite, so a query can read nothing but the tables that it was given.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import count
+
+from crdtsync.query import functions, types, values
+from crdtsync.query.decimals import Cell
+from crdtsync.query.expressions import ExpressionCompiler, Heading
+from crdtsync.query.operators import extracted, joined
+from crdtsync.query.scopes import Columns, Compiled, Relation, Scope, named
+from crdtsync.query.syntax import (
+    Call,
+    Collate,
+    Column,
+    CommonTable,
+    Core,
+    Expression,
+    Literal,
+    Ordering,
+    Output,
+    Select,
+    Source,
+    Star,
+    Statement,
+    TableName,
+    Values,
+)
+from crdtsync.query.tables import Table
+from crdtsync.query.tokens import error_at
+from crdtsync.query.types import Kind, Type
+
+BUFFERS_MAX = 10_000
+WITH = "with recursive"
+PLAN_COLUMNS = [("id", types.INT), ("parent", types.INT), ("unused", types.INT), ("detail", types.TEXT)]
+
+
+@dataclass(slots=True)
+class Plan:
+    """A compiled query. It is valid for as long as the columns of its tables keep their types."""
+
+    statement: Statement
+    sql: str
+    constants: list[Cell]  # bound after the caller's parameters
+    columns: tuple[str, ...]  # the names in the result, each different
+    readers: list[tuple[str, values.Reader]]  # of the columns whose cells are not their values
+    wide: bool  # it is right for decimals of any size
+    buffers: int  # the number of values that SQLite may have to hold at once
+    calls: dict[str, int]  # where the query first calls each function
+    names: dict[str, str]  # what the generated names of tables and columns stand for
+
+
+def compile_query(
+    statement: Statement, tables: Mapping[TableName, Table], parameters: Sequence[Type], wide: bool, lenient: bool
+) -> Plan:
+    """Compile a query for parameters of these types. See `Operators` and `ExpressionCompiler`. Raises QueryError."""
+    wide = wide or any(Kind.WIDE in each.kinds for each in parameters)
+    compiler = _Compiler(statement, tables, parameters, wide, lenient)
+    try:
+        sql, heading = compiler.select(statement.select, None)
+    except RecursionError:
+        raise error_at(statement.text, 0, "The query is nested too deeply", "Simplify it.") from None
+    if compiler.operators.needs_wide and not wide:
+        return compile_query(statement, tables, parameters, True, lenient)
+    if compiler.buffers > BUFFERS_MAX:
+        raise error_at(statement.text, 0, "The query is too complex", "Simplify it.")
+    if bound := len(parameters) + len(compiler.operators.constants):
+        sql = _binding(sql, bound)
+    if statement.explain:
+        # SQLite would not prepare a cached `explain` again when an index has come or gone.
+        versions = [table.schema_version for table in tables.values()]
+        sql, heading = f"explain query plan {sql} -- {versions}", PLAN_COLUMNS
+    columns = _distinct([name for name, _ in heading])
+    readers = [(name, values.reader(its_type)) for name, (_, its_type) in zip(columns, heading, strict=True)]
+    return Plan(
+        statement,
+        sql,
+        list(compiler.operators.constants),
+        columns,
+        [(name, read) for name, read in readers if read is not None],
+        wide,
+        compiler.buffers,
+        compiler.calls,
+        compiler.names,
+    )
+
+
+def _binding(sql: str, parameters: int) -> str:
+    """Make SQL take this many parameters, also if it does not use the last one."""
+    unused = f"{WITH} unused as (select ?{parameters})"
+    return f"{unused}, {sql.removeprefix(WITH)}" if sql.startswith(WITH) else f"{unused} {sql}"
+
+
+def _distinct(names: list[str]) -> tuple[str, ...]:
+    """Number the names that repeat an earlier one, as in `name`, `name_2`: a row is a dict."""
+    found: dict[str, None] = {}
+    written = set(names)
+    for name in names:
+        if name in found:
+            numbered = (f"{name}_{number}" for number in count(2))
+            found[next(each for each in numbered if each not in found and each not in written)] = None
+        else:
+            found[name] = None
+    return tuple(found)
+
+
+@dataclass
+class _Part:
+    """One compiled `select` or `values` of a compound query."""
+
+    sql: str
+    outputs: Columns
+    scope: Scope
+
+
+@dataclass
+class _Common:
+    """A compiled table of a `with` clause."""
+
+    name: str
+    heading: Heading
+    buffers: int = 0  # SQLite may run it again for each use
+
+
+class _Compiler(ExpressionCompiler):
+    def __init__(
+        self,
+        statement: Statement,
+        tables: Mapping[TableName, Table],
+        parameters: Sequence[Type],
+        wide: bool,
+        lenient: bool,
+    ) -> None:
+        super().__init__(statement.text, parameters, wide, lenient)
+        self.names: dict[str, str] = {}
+        self._tables = tables
+        self._common: dict[CommonTable, _Common] = {}
+        self._numbers = count(1)
+
+    def column(self, node: Column, scope: Scope) -> Compiled:
+        found = super().column(node, scope)
+        self.operators.needs_wide = self.operators.needs_wide or Kind.WIDE in found.type.kinds
+        return found
+
+    # -- queries
+
+    def select(self, select: Select, outer: Scope | None) -> tuple[str, Heading]:
+        common = [self._common_table(each, outer) for each in select.common]
+        parts = [self._part(each, outer) for each in select.parts]
+        words = [WITH, ", ".join(common), parts[0].sql] if common else [parts[0].sql]
+        for operator, node, part in zip(select.operators, select.parts[1:], parts[1:], strict=True):
+            if len(part.outputs) != len(parts[0].outputs):
+                raise self.error(node.at, f"The two sides of `{operator}` have different numbers of columns")
+            words += [operator, part.sql]
+        heading = [
+            (name, types.union(part.outputs[at][1].type for part in parts))
+            for at, (name, _) in enumerate(parts[0].outputs)
+        ]
+        self.operators.needs_wide = self.operators.needs_wide or any(Kind.WIDE in each.kinds for _, each in heading)
+        if select.order:
+            words += ["order by", ", ".join(self._ordering(each, parts, heading) for each in select.order)]
+        if select.limit is not None:
+            words += ["limit", self.expression(select.limit, Scope()).sql]
+        if select.offset is not None:
+            words += ["offset", self.expression(select.offset, Scope()).sql]
+        return " ".join(words), heading
+
+    def _common_table(self, table: CommonTable, outer: Scope | None) -> str:
+        common = self._common[table] = _Common(f"w{next(self._numbers)}", [])
+        self.names[common.name] = table.name
+        before = self.buffers
+        first_part = replace(table.select, parts=table.select.parts[:1], operators=[], order=[])
+        sql, heading = self.select(first_part if table.recursive else table.select, outer)
+        if table.columns and len(table.columns) != len(heading):
+            raise self.error(table.at, f"{table.name} has {len(table.columns)} names for {len(heading)} columns")
+        while table.recursive:  # until its own rows bring in no further kinds of values
+            common.heading, self.buffers = _renamed(table, heading), before
+            sql, found = self.select(table.select, outer)
+            settled = all(new.kinds in old.kinds for (_, old), (_, new) in zip(heading, found, strict=True))
+            heading = [(name, _recurring(old, new)) for (name, old), (_, new) in zip(heading, found, strict=True)]
+            if settled:
+                break
+        common.heading, common.buffers = _renamed(table, heading), self.buffers - before
+        columns = ", ".join(f"c{at}" for at in range(len(heading)))
+        return f"{common.name}({columns}) as {table.materialized} ({sql})"
+
+    def _part(self, node: Core | Values, outer: Scope | None) -> _Part:
+        if isinstance(node, Values):
+            return self._values(node, Scope(outer))
+        scope = Scope(outer, windows=node.windows)
+        sources = " ".join(self._source(each, scope) for each in node.sources)
+        outputs = [column for each in node.outputs for column in self._output(each, scope)]
+        self.buffers += len(node.outputs)
+        scope.aliases = {
+            each.name.lower(): each.expression for each in node.outputs if isinstance(each, Output) and each.aliased
+        }
+        words = ["select distinct" if node.distinct else "select"]
+        words.append(", ".join(f"{value.sql} as c{at}" for at, (_, value) in enumerate(outputs)))
+        if sources:
+            words += ["from", sources]
+        if node.where is not None:
+            words += ["where", self.condition(node.where, scope)]
+        if node.group:
+            words += ["group by", ", ".join(self._grouping(each, outputs, scope) for each in node.group)]
+        if node.having is not None:
+            words += ["having", self.condition(node.having, scope)]
+        return _Part(" ".join(words), outputs, scope)
+
+    def _values(self, node: Values, scope: Scope) -> _Part:
+        if len({len(row) for row in node.rows}) > 1:
+            raise self.error(node.at, "The rows of `values` have different numbers of columns")
+        rows = [[self.expression(each, scope) for each in row] for row in node.rows]
+        outputs = [
+            (f"column{at}", Compiled(f"column{at}", types.union(each.type for each in column)))
+            for at, column in enumerate(zip(*rows, strict=True), 1)
+        ]
+        names = ", ".join(f"{name} as c{at}" for at, (name, _) in enumerate(outputs))
+        return _Part(f"select {names} from (values {', '.join(f'({joined(row)})' for row in rows)})", outputs, scope)
+
+    def _output(self, node: Output | Star, scope: Scope) -> Columns:
+        if isinstance(node, Output):
+            return [(node.name, self.expression(node.expression, scope))]
+        relations = [each for each in scope.relations if (node.table or each.alias).lower() == each.alias.lower()]
+        if not relations:
+            raise self.error(node.at, "There is no table for `*`")
+        for relation in relations:
+            if not relation.complete:
+                raise self.too_many_fields(node.at, relation.records)
+        columns = scope.columns if node.table is None else relations[0].columns
+        self.spend(node.at, 100 * len(columns))
+        self.buffers += 0 if all(each.records for each in relations) else len(columns)
+        return columns
+
+    # -- grouping and ordering
+
+    def _position(self, node: Expression, outputs: Columns) -> int | None:
+        """Return the index of the output that a number in `group by` or `order by` stands for."""
+        if not isinstance(node, Literal) or not node.token.text.isdigit():
+            return None
+        if len(node.token.text) > 5 or not 1 <= int(node.token.text) <= len(outputs):
+            raise self.error(node.at, f"The result has the columns 1 to {len(outputs)}")
+        return int(node.token.text) - 1
+
+    def _grouping(self, node: Expression, outputs: Columns, scope: Scope) -> str:
+        position = self._position(node, outputs)
+        return _not_a_position(self.expression(node, scope).sql) if position is None else str(position + 1)
+
+    def _ordering(self, ordering: Ordering, parts: list[_Part], heading: Heading) -> str:
+        node, suffix = ordering.expression, ordering.direction
+        if isinstance(node, Collate) and node.collation in functions.COLLATIONS:
+            suffix = f"collate {node.collation} {suffix}"
+            node = node.operand
+        outputs = parts[0].outputs
+        position = self._position(node, outputs)
+        if position is None and isinstance(node, Column) and (node.table is None or len(parts) > 1):
+            found = named(outputs, node.name)
+            position = [value for _, value in outputs].index(found[0]) if found else None
+        if position is None:
+            if len(parts) > 1:
+                raise self.error(node.at, "A compound query is ordered by the names or numbers of its columns")
+            return f"{_not_a_position(self.operators.sortable(self.expression(node, parts[0].scope)))} {suffix}"
+        if not (self.operators.wide and heading[position][1].is_decimal):
+            return f"{position + 1} {suffix}"
+        if len(parts) > 1:
+            problem = "A compound query cannot be ordered by decimals of over 15 digits"
+            raise self.error(node.at, problem, "Write: select * from (... union ...) order by ...")
+        return f"{self.operators.sortable(outputs[position][1])} {suffix}"
+
+    # -- the from clause
+
+    def _source(self, source: Source, scope: Scope) -> str:
+        """Add an item of the `from` clause to the scope, and return its SQL."""
+        alias = f"s{next(self._numbers)}"
+        self.names[alias] = source.alias or "subquery"
+        sql, relation = self._relation(source, alias, scope)
+        self.spend(source.at, 100 * len(relation.columns))
+        shared = source.using
+        if source.natural:
+            shared = [Column(source.at, None, name, True) for name, _ in relation.columns if named(scope.columns, name)]
+        tests = [self._share(column, source, relation, scope) for column in shared]
+        hidden = {column.name.lower() for column in shared}
+        scope.relations.append(relation)
+        scope.columns = scope.columns + [each for each in relation.columns if each[0].lower() not in hidden]
+        if source.on is not None:
+            tests.append(self.condition(source.on, scope))
+        return f"{source.join} {sql} as {alias}" + (f" on {' and '.join(tests)}" if tests else "")
+
+    def _share(self, column: Column, source: Source, relation: Relation, scope: Scope) -> str:
+        """Return the condition for a column in `using`, and make one column of the two."""
+        left = self.column(column, replace(scope, outer=None))
+        right = self.column(column, Scope(None, [relation], relation.columns))
+        if source.join.startswith(("right", "full")):
+            merged = Compiled(f"coalesce({left.sql}, {right.sql})", types.union([left.type, right.type]))
+            scope.columns = [(name, merged if value is left else value) for name, value in scope.columns]
+        return self.operators.binary("=", left, right).sql
+
+    def _relation(self, source: Source, alias: str, scope: Scope) -> tuple[str, Relation]:
+        node = source.table
+        if isinstance(node, TableName):
+            table = self._tables[node]
+            self.names |= table.names()
+            columns = [(name, Compiled(f"{alias}.{sql}", its_type)) for name, sql, its_type in table.columns()]
+            return table.name, Relation(source.alias, columns, node.name, table.empty, table.complete)
+        if isinstance(node, Call):
+            return self._table_function(node, source.alias, alias, scope)
+        if isinstance(node, CommonTable):
+            common = self._common[node]
+            self.buffers += common.buffers
+            sql, heading = common.name, common.heading
+        else:
+            sql, heading = self.select(node, scope.outer)
+            sql = f"({sql})"
+        columns = [(name, Compiled(f"{alias}.c{at}", its_type)) for at, (name, its_type) in enumerate(heading)]
+        return sql, Relation(source.alias, columns)
+
+    def _table_function(self, call: Call, name: str, alias: str, scope: Scope) -> tuple[str, Relation]:
+        if call.name not in functions.TABLE_FUNCTIONS or not 1 <= len(call.arguments) <= 2:
+            raise self.error(call.at, "The only functions that return a table are json_each(json) and json_tree(json)")
+        self.buffers += 1
+        arguments = [self.expression(each, scope) for each in call.arguments]
+        columns = [("key", Compiled(f"{alias}.key", Type(Kind.INT | Kind.TEXT)))]
+        columns.append(("value", extracted(f"{alias}.value", arguments[0].type)))
+        columns += [(each, Compiled(f"{alias}.{each}", types.TEXT)) for each in ("type", "fullkey", "path")]
+        return f"{call.name}({joined(arguments)})", Relation(name, columns)
+
+
+def _renamed(table: CommonTable, heading: Heading) -> Heading:
+    names = table.columns or [name for name, _ in heading]
+    return [(name, its_type) for name, (_, its_type) in zip(names, heading, strict=True)]
+
+
+def _recurring(old: Type, new: Type) -> Type:
+    """Return the type of a column of a recursive table, whose decimals may gain places in every round."""
+    kinds, scale = types.union([old, new])
+    return Type(kinds | Kind.UNBOUNDED if Kind.DECIMAL in kinds else kinds, old.scale if old.is_decimal else scale)
+
+
+def _not_a_position(sql: str) -> str:
+    """Keep SQLite from taking an alias of a constant for the number of a column."""
+    return f"({sql} + 0)" if sql.strip("(- )").isdigit() else sql

@@ -1,0 +1,241 @@
+"""Compiles operators and calls whose operands have been compiled. This is where decimals are kept exact."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from crdtsync.query import functions, types, values
+from crdtsync.query.callbacks import PATTERN_MAX
+from crdtsync.query.decimals import Cell
+from crdtsync.query.scopes import Compiled
+from crdtsync.query.types import Kind, Type
+
+ARITHMETIC = {"+": "add", "-": "subtract", "*": "multiply", "/": "divide", "%": "remainder"}
+EQUALITIES = frozenset(("=", "!=", "is", "is not"))
+INEQUALITIES = frozenset(("<", "<=", ">", ">="))
+UNITS_SCALE_MAX = 12  # a product with more places would overflow SQLite's integers too often
+
+
+def joined(operands: list[Compiled]) -> str:
+    """Return a list of expressions as SQL."""
+    return ", ".join(each.sql for each in operands)
+
+
+class Operators:
+    """The operators of one query.
+
+    With `wide`, the SQL is right for decimals of any size. Without, it is faster, and right unless a callback reports
+    that it has met a wide one.
+    """
+
+    def __init__(self, wide: bool, parameters: int) -> None:
+        self.wide = wide
+        self.needs_wide = False  # the query holds a wide literal
+        self.constants: dict[Cell, int] = {}  # bound after the caller's parameters; the number of each
+        self._parameters = parameters
+
+    # -- operands
+
+    def number(self, number: Decimal) -> Compiled:
+        """Return a literal that is no 64-bit integer. It is bound, since SQLite may misread the last bit of a float."""
+        return Compiled(self._constant(float(number)), types.FLOAT, literal=number, constant=True)
+
+    def _constant(self, cell: Cell) -> str:
+        return f"?{self.constants.setdefault(cell, self._parameters + len(self.constants) + 1)}"
+
+    def alike(self, operands: list[Compiled]) -> list[Compiled]:
+        """Prepare operands that meet: beside a decimal, a literal is exact."""
+        kinds = types.union(each.type for each in operands).kinds
+        if Kind.DECIMAL in kinds:
+            return [self.exact(each) for each in operands]
+        return operands
+
+    def exact(self, operand: Compiled) -> Compiled:
+        """Return a literal as a decimal, and any other operand as it is."""
+        if operand.literal is None:
+            return operand
+        cell, its_type = values.to_cell(operand.literal)
+        self.needs_wide = self.needs_wide or Kind.WIDE in its_type.kinds
+        return Compiled(self._constant(cell), its_type, constant=True)
+
+    def compared(self, operands: list[Compiled]) -> list[Compiled]:
+        """Prepare operands that are compared. Beside a datetime, constant text is read as one."""
+        operands = self.alike(operands)
+        if not any(each.type.kinds & types.DATETIMES for each in operands):
+            return operands
+        return [
+            each._replace(sql=f"as_datetime({each.sql})") if each.constant and each.type.kinds & types.TEXTS else each
+            for each in operands
+        ]
+
+    def sortable(self, operand: Compiled) -> str:
+        """Return the SQL by which an operand is sorted."""
+        return f"decimal_key({operand.sql})" if self.wide and operand.type.is_decimal else operand.sql
+
+    def as_text(self, operand: Compiled) -> str:
+        """Return the SQL of an operand for a function that takes text."""
+        kinds, scale = operand.type
+        return f"decimal_text({operand.sql}, {kinds:d}, {scale})" if operand.type.is_decimal else operand.sql
+
+    def as_float(self, operand: Compiled) -> str:
+        """Return the SQL of an operand for a function that takes floats."""
+        return f"decimal_float({operand.sql})" if self.wide and operand.type.is_decimal else operand.sql
+
+    def _units(self, operand: Compiled, scale: int) -> str | None:
+        """Return SQL for an operand times 10 ** `scale`, as an exact integer. None if SQLite cannot calculate that."""
+        kinds, own = operand.type
+        if operand.type.is_whole:
+            units, own = operand.sql, 0
+        elif operand.units is not None:
+            units = operand.units
+        elif kinds == Kind.DECIMAL:
+            units = f"cast(round({operand.sql} * {10**own}) as integer)"
+        elif kinds == Kind.DECIMAL | Kind.INT and len(operand.sql) < 100:
+            sql = operand.sql
+            units = f"iif(typeof({sql}) = 'integer', {sql} * {10**own}, cast(round({sql} * {10**own}) as integer))"
+        else:
+            return None
+        if self.wide or scale > UNITS_SCALE_MAX:
+            return None
+        return units if scale == own else f"({units} * {10 ** (scale - own)})"
+
+    # -- operators
+
+    def unary(self, operator: str, operand: Compiled) -> Compiled:
+        """Compile `not`, `-`, `+` or `~`."""
+        if operator == "+":
+            return operand
+        if operator == "not":
+            return Compiled(f"(not {self.as_float(operand)})", types.BOOL)
+        if operator == "-" and operand.literal is not None:
+            return self.number(operand.literal.copy_negate())
+        if operator == "-" and operand.type.is_decimal:
+            units = self._units(operand, operand.type.scale)
+            result = types.calculated([operand.type], operand.type.scale)
+            return Compiled(f"decimal_negate({operand.sql})", result, units and f"(0 - {units})")
+        return Compiled(f"({operator} {self.as_float(operand)})", types.INT if operand.type.is_whole else types.NUMBER)
+
+    def binary(self, operator: str, left: Compiled, right: Compiled) -> Compiled:
+        """Compile an operator between two operands."""
+        if operator in EQUALITIES or operator in INEQUALITIES:
+            left, right = self.compared([left, right])
+            if operator in INEQUALITIES and self.wide and (left.type.is_decimal or right.type.is_decimal):
+                return Compiled(f"(decimal_key({left.sql}) {operator} decimal_key({right.sql}))", types.BOOL)
+            return Compiled(f"({left.sql} {operator} {right.sql})", types.BOOL)
+        if operator == "||":
+            return Compiled(f"({self.as_text(left)} || {self.as_text(right)})", types.TEXT)
+        if operator == "->":
+            return Compiled(f"({left.sql} -> {right.sql})", _json_of([left]))
+        if operator == "->>":
+            return extracted(f"({left.sql} ->> {right.sql})", left.type)
+        if operator in ARITHMETIC and (left.type.is_decimal or right.type.is_decimal):
+            return self._calculation(operator, self.exact(left), self.exact(right))
+        result = types.INT if left.type.is_whole and right.type.is_whole else types.NUMBER
+        sql = f"({self.as_float(left)} {operator} {self.as_float(right)})"
+        return Compiled(sql, types.BOOL if operator in ("and", "or") else result)
+
+    def _calculation(self, operator: str, left: Compiled, right: Compiled) -> Compiled:
+        one, other = (each.type.scale if each.type.is_decimal else 0 for each in (left, right))
+        scale = one + other if operator == "*" else max(one, other)
+        result = types.calculated([left.type, right.type], scale)
+        first = self._units(left, one if operator == "*" else scale)
+        second = self._units(right, other if operator == "*" else scale)
+        if operator in "+-*" and first and second and scale <= UNITS_SCALE_MAX:
+            units = f"({first} {operator} {second})"
+            return Compiled(f"decimal_unscale({units}, {scale})", result, units)
+        return Compiled(f"decimal_{ARITHMETIC[operator]}({left.sql}, {right.sql})", result)
+
+    def cast(self, operand: Compiled, name: str, scale: int | None) -> Compiled:
+        """Compile a cast to one of `functions.CASTS` or `functions.DECIMAL_CASTS`."""
+        if name in functions.DECIMAL_CASTS:
+            operand = self.exact(operand)
+            if scale is None:
+                return Compiled(f"decimal_cast({operand.sql})", Type(Kind.DECIMAL | Kind.UNBOUNDED, operand.type.scale))
+            result = Type(Kind.DECIMAL | Kind.UNBOUNDED, min(scale, types.SCALE_MAX))
+            return Compiled(f"decimal_round({operand.sql}, {scale})", result)
+        target, result = functions.CASTS[name]
+        sql = self.as_float(operand) if target == "real" else self.as_text(operand)
+        return Compiled(f"cast({sql} as {target})", result)
+
+    # -- functions
+
+    def call(self, name: str, arguments: list[Compiled], distinct: str, suffix: str) -> Compiled:
+        """Compile a call of one of `functions.NAMES`. `suffix` has its `filter` and `over` clauses."""
+        is_decimal = bool(arguments) and arguments[0].type.is_decimal
+        if is_decimal and name in functions.SUMS and len(arguments) == 1:
+            return self._sum(name, arguments[0], distinct, suffix)
+        if is_decimal and name in functions.EXACT and not (distinct or suffix):
+            return self._exact_call(name, self.alike(arguments))
+        if name in functions.CHOOSING:
+            return self._choice(name, self.alike(arguments), distinct, suffix)
+        if name in functions.BUILDING_JSON:
+            texts, result = _json_arguments(name, arguments), _json_of(arguments)
+        elif name == "json_extract" and len(arguments) == 2:
+            return extracted(f"json_extract({distinct}{joined(arguments)}){suffix}", arguments[0].type)
+        elif name in functions.OF_TEXT:
+            texts, result = [self.as_text(each) for each in arguments], functions.OF_TEXT[name]
+            if name in functions.SEARCHING and len(texts) > 1 and not _is_short_string(texts[1]):
+                texts[1] = f"short_pattern({texts[1]})"
+        elif name in functions.OF_FLOATS:
+            texts, result = [self.as_float(each) for each in arguments], functions.OF_FLOATS[name]
+        else:
+            texts, result = [each.sql for each in arguments], functions.OF_CELLS.get(name, _json_of(arguments))
+        return Compiled(f"{name}({distinct}{', '.join(texts)}){suffix}", result)
+
+    def _sum(self, name: str, operand: Compiled, distinct: str, suffix: str) -> Compiled:
+        scale = operand.type.scale
+        result, units = types.calculated([operand.type], scale), self._units(operand, scale)
+        if units is None:
+            sql = f"decimal_sum({distinct}{operand.sql}){suffix}"
+        else:
+            sql = f"decimal_unscale(sum({distinct}{units}){suffix}, {scale})"
+        if name == "avg":
+            sql = f"decimal_divide({sql}, count({distinct}{units or operand.sql}){suffix})"
+        return Compiled(f"coalesce({sql}, 0.0)" if name == "total" else sql, result)
+
+    def _exact_call(self, name: str, arguments: list[Compiled]) -> Compiled:
+        scale = arguments[0].type.scale if name in ("abs", "mod") else 0
+        if name == "round" and len(arguments) == 2 and arguments[1].sql.isdigit():
+            scale = int(arguments[1].sql)
+        sql = f"decimal_{functions.EXACT[name]}({joined(arguments)})"
+        return Compiled(sql, types.calculated([arguments[0].type], scale))
+
+    def _choice(self, name: str, arguments: list[Compiled], distinct: str, suffix: str) -> Compiled:
+        result = types.union(each.type for each in arguments[functions.CHOOSING[name]])
+        if name in ("min", "max") and self.wide and result.is_decimal:
+            keys = ", ".join(f"decimal_key({each.sql})" for each in arguments)
+            return Compiled(f"decimal_of_key({name}({distinct}{keys}){suffix})", result)
+        texts = [each.sql for each in arguments]
+        if name == "iif" and arguments:
+            texts[0] = self.as_float(arguments[0])
+        return Compiled(f"{name}({distinct}{', '.join(texts)}){suffix}", result)
+
+
+def extracted(sql: str, container: Type) -> Compiled:
+    """Return a value that `sql` takes out of JSON."""
+    return Compiled(f"untagged({sql})" if Kind.TAGS in container.kinds else sql, types.extracted(container))
+
+
+def _is_short_string(sql: str) -> bool:
+    return sql.startswith("'") and len(sql) <= PATTERN_MAX
+
+
+def _json_arguments(name: str, arguments: list[Compiled]) -> list[str]:
+    """Return the arguments of a function that builds JSON, in a form that keeps the types of the values."""
+    texts = [each.sql for each in arguments]
+    for at in range(len(arguments))[functions.BUILDING_JSON[name]]:
+        kinds, scale = arguments[at].type
+        if kinds & (types.TEXTS | types.NUMBERS) == Kind.JSON:
+            texts[at] = f"json({texts[at]})"
+        elif kinds not in (Kind.NULL, Kind.INT, Kind.TEXT):  # SQLite would write only 15 digits of a float
+            texts[at] = f"json(tagged({texts[at]}, {kinds:d}, {scale}))"
+    return texts
+
+
+def _json_of(operands: list[Compiled]) -> Type:
+    """Return the type of JSON that is made of these operands."""
+    inside = types.union(each.type for each in operands)
+    kinds = Kind.JSON | (inside.kinds & types.NESTED) | (types.NESTED if inside.is_decimal else 0)
+    if inside.kinds & ~(Kind.BOOL | Kind.INT | Kind.FLOAT | Kind.TEXT | Kind.JSON):
+        kinds |= Kind.TAGS
+    return Type(kinds, inside.scale)

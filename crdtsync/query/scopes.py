@@ -1,0 +1,78 @@
+"""The names that an expression can use: the columns of its `from` clause, its aliases, and those of outer queries."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from decimal import Decimal
+from difflib import get_close_matches
+from typing import NamedTuple
+
+from crdtsync.query.syntax import Column, Expression, Window
+from crdtsync.query.types import Type
+
+
+class Compiled(NamedTuple):
+    """An expression as SQLite runs it."""
+
+    sql: str
+    type: Type
+    units: str | None = None  # for a decimal: SQL for it as an integer of its last place, if that is known to be exact
+    literal: Decimal | None = None  # the number that the query has written, of which `sql` is the nearest float
+    constant: bool = False  # a literal or a parameter
+
+
+Columns = list[tuple[str, Compiled]]
+
+
+@dataclass
+class Relation:
+    """One item of a `from` clause."""
+
+    alias: str
+    columns: Columns  # what `*` stands for
+    records: str = ""  # for a table of records, its name
+    empty: bool = False  # it is a table without records, so its columns are unknown
+    complete: bool = True  # False: its records have more fields than a table has columns
+
+
+def named(columns: Columns, name: str) -> list[Compiled]:
+    """Return the columns with this name or, if there is none, those whose name differs only in case."""
+    exact = [value for each, value in columns if each == name]
+    return exact or [value for each, value in columns if each.lower() == name.lower()]
+
+
+@dataclass
+class Scope:
+    """The names of one `select`."""
+
+    outer: Scope | None = None
+    relations: list[Relation] = field(default_factory=list)
+    columns: Columns = field(default_factory=list)  # of all relations; one for each name in `using`
+    aliases: dict[str, Expression] = field(default_factory=dict)  # of the outputs, in lower case
+    windows: dict[str, Window] = field(default_factory=dict)
+
+    def chain(self) -> list[Scope]:
+        """Return this scope and those around it, innermost first."""
+        return [self] if self.outer is None else [self, *self.outer.chain()]
+
+    def relation(self, alias: str) -> Relation | None:
+        """Return the innermost relation with this name."""
+        relations = (each for scope in self.chain() for each in scope.relations)
+        return next((each for each in relations if each.alias.lower() == alias.lower()), None)
+
+    def candidates(self, column: Column) -> list[Relation]:
+        """Return the relations that a column could belong to."""
+        if column.table is None:
+            return [each for scope in self.chain() for each in scope.relations]
+        relation = self.relation(column.table)
+        return [] if relation is None else [relation]
+
+    def advice(self, column: Column) -> str:
+        """Return the hint for a column that does not exist."""
+        relations = self.candidates(column)
+        close = get_close_matches(column.name, [name for each in relations for name, _ in each.columns], 1)
+        if close:
+            return f"Did you mean {close[0]!r}?"
+        if any(each.records for each in relations):
+            return "Text goes in single quotes. A field that may be missing from all records goes in double quotes."
+        return "Text goes in single quotes."

@@ -1,0 +1,176 @@
+"""The syntax tree of a query. Each `at` is an offset in the query's text, for error messages."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import NamedTuple, TypeAlias
+
+from crdtsync.query.tokens import Token
+
+
+@dataclass
+class Literal:
+    at: int
+    token: Token  # a number, string or blob, or a keyword such as null
+
+
+@dataclass
+class Parameter:
+    at: int
+    slot: int  # index in Statement.parameters
+
+
+@dataclass
+class Column:
+    at: int
+    table: str | None
+    name: str
+    quoted: bool
+
+
+@dataclass
+class Operation:
+    """An operator in lower case and its operands. `between` and the negated operators are written with others.
+
+    "case" has pairs of condition and result, and then the default. "row" is a list in parentheses. "in" has the value
+    and then the list's items, or one Subquery with the role "in".
+    """
+
+    at: int
+    operator: str
+    operands: list[Expression]
+
+
+@dataclass
+class Cast:
+    at: int
+    operand: Expression
+    type: str  # in lower case
+    scale: int | None  # the 2 of decimal(10, 2)
+
+
+@dataclass
+class Collate:
+    at: int
+    operand: Expression
+    collation: str
+
+
+@dataclass
+class Ordering:
+    expression: Expression
+    direction: str  # such as "" or "desc nulls last"
+
+
+@dataclass
+class Window:
+    at: int
+    base: str | None = None  # the named window that this one extends
+    partition: list[Expression] = field(default_factory=list)
+    order: list[Ordering] = field(default_factory=list)
+    frame: list[str | Expression] = field(default_factory=list)  # keywords and offsets
+
+
+@dataclass
+class Call:
+    at: int
+    name: str  # in lower case
+    arguments: list[Expression]  # none for count(*)
+    distinct: bool = False
+    filter: Expression | None = None
+    window: Window | None = None
+
+
+@dataclass
+class Subquery:
+    at: int
+    select: Select
+    role: str  # "value", "exists" or "in"
+
+
+Expression: TypeAlias = Literal | Parameter | Column | Operation | Cast | Collate | Call | Subquery
+
+
+class TableName(NamedTuple):
+    bucket: str | None  # None: the bucket that is queried
+    name: str
+
+
+@dataclass(eq=False)
+class CommonTable:
+    """One table of a `with` clause."""
+
+    at: int
+    name: str
+    columns: list[str]  # empty: those of the select
+    select: Select
+    materialized: str = ""
+    recursive: bool = False
+
+
+@dataclass
+class Source:
+    """One item of a `from` clause, and how it is joined to those before it."""
+
+    at: int
+    table: TableName | CommonTable | Select | Call
+    alias: str
+    join: str = ""  # such as "," or "left join"; "" for the first
+    natural: bool = False
+    on: Expression | None = None
+    using: list[Column] = field(default_factory=list)
+
+
+@dataclass
+class Star:
+    at: int
+    table: str | None
+
+
+@dataclass
+class Output:
+    expression: Expression
+    name: str
+    aliased: bool
+
+
+@dataclass
+class Core:
+    """One `select` without its `with`, `order by` and `limit`."""
+
+    at: int
+    distinct: bool = False
+    outputs: list[Output | Star] = field(default_factory=list)
+    sources: list[Source] = field(default_factory=list)
+    where: Expression | None = None
+    group: list[Expression] = field(default_factory=list)
+    having: Expression | None = None
+    windows: dict[str, Window] = field(default_factory=dict)
+
+
+@dataclass
+class Values:
+    at: int
+    rows: list[list[Expression]]
+
+
+@dataclass
+class Select:
+    at: int
+    common: list[CommonTable] = field(default_factory=list)
+    parts: list[Core | Values] = field(default_factory=list)
+    operators: list[str] = field(default_factory=list)  # between the parts, such as "union all"
+    order: list[Ordering] = field(default_factory=list)
+    limit: Expression | None = None
+    offset: Expression | None = None
+
+
+@dataclass(eq=False)
+class Statement:
+    """A parsed query."""
+
+    text: str
+    select: Select
+    explain: bool
+    tables: dict[TableName, int]  # the tables of records that it reads, and where it first names each
+    parameters: dict[int | str, int]  # the index or name of each parameter, and where it first appears
