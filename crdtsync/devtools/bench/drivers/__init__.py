@@ -34,6 +34,8 @@ DRIVERS = {
     "large_store": "crdtsync.devtools.bench.drivers.large_store",
     "record_feed": "crdtsync.devtools.bench.drivers.record_feed",
     "record_mix": "crdtsync.devtools.bench.drivers.record_mix",
+    "queries": "crdtsync.devtools.bench.drivers.queries",
+    "indexed_writes": "crdtsync.devtools.bench.drivers.indexed_writes",
     "register_reads": "crdtsync.devtools.bench.drivers.register_reads",
     "register_writes": "crdtsync.devtools.bench.drivers.register_writes",
     "counter_calls": "crdtsync.devtools.bench.drivers.counter_calls",
