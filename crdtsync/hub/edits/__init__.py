@@ -2,17 +2,21 @@
 
 The rules for one record in one system are in `links/`.  This package applies them to a page.
 
-| module        | job                                                               |
-|---------------|-------------------------------------------------------------------|
-| `stage`       | gives each reading to the reader of its flow                      |
-| `keys`        | finds a reading's records, and whether the key of one has changed |
-| `key_changes` | renames a record, or notes that only its row has moved            |
-| `records`     | shows a reading's snapshot to the links of its records            |
-| `filters`     | notes that a row has left the flow's `where`, or is back          |
-| `overlaps`    | tells apart the rows of a system that have one key for a while    |
-| `echoes`      | leaves out of an echo what may have happened in a gap of the log  |
-| `restores`    | refuses a new row under the key of one that a restore has removed |
-| `settled`     | a compiled shortcut for settled records                           |
-| `movements`   | posts the lines of a document, such as an order, to ledgers       |
-| `aliases`     | finds records by a system's own ids, for events that carry no key |
+| module           | job                                                               |
+|------------------|-------------------------------------------------------------------|
+| `stage`          | gives each reading to the reader of its flow                      |
+| `keys`           | finds a reading's records, and whether the key of one has changed |
+| `key_changes`    | renames a record, or notes that only its row has moved            |
+| `records`        | shows a reading's snapshot to the links of its records            |
+| `filters`        | notes that a row has left the flow's `where`, or is back          |
+| `overlaps`       | tells apart the rows of a system that have one key for a while    |
+| `echoes`         | leaves out of an echo what may have happened in a gap of the log  |
+| `restores`       | refuses a new row under the key of one that a restore has removed |
+| `settled`        | a compiled shortcut for settled records                           |
+| `movements`      | posts the lines of a document, such as an order, to ledgers       |
+| `aliases`        | finds records by a system's own ids, for events that carry no key |
+| `documents`      | reads the lines of a document, such as an order                   |
+| `line_records`   | finds the record on which such a line is booked                   |
+| `line_locations` | finds the locations on which it is booked                         |
+| `counts`         | posts counts from a row for each product and location             |
 """

@@ -15,4 +15,5 @@
 | `quarantine` | sets aside the events that cannot be applied                        |
 | `reporting`  | the event log's entries and the statistics of a page                |
 | `remapping`  | adapts a flow's links to fields that it reads in a new way          |
+| `rereads`    | fetches a document again that has two states with one version       |
 """

@@ -2,14 +2,16 @@
 
 One node at a time merges, so nodes never fight over a field.
 
-| module          | job                                                                 |
-|-----------------|---------------------------------------------------------------------|
-| `merger`        | merges one record                                                   |
-| `candidates`    | the edits that compete for a field                                  |
-| `policies`      | which of them wins                                                  |
-| `conflicts`     | the conflict log, and the conflicts that wait for a person          |
-| `service_edits` | finds the edits that services have made through the store's API     |
-| `ledgers`       | counts, movements and levels                                        |
-| `renaming`      | moves a record to another key                                       |
-| `publishing`    | gives a changed record a version, and its entries in the change log |
+| module            | job                                                                 |
+|-------------------|---------------------------------------------------------------------|
+| `merger`          | merges one record                                                   |
+| `candidates`      | the edits that compete for a field                                  |
+| `policies`        | which of them wins                                                  |
+| `conflicts`       | the conflict log, and the conflicts that wait for a person          |
+| `service_edits`   | finds the edits that services have made through the store's API     |
+| `ledgers`         | counts, movements and levels                                        |
+| `renaming`        | moves a record to another key                                       |
+| `publishing`      | gives a changed record a version, and its entries in the change log |
+| `totals`          | a stock with locations, and their total                             |
+| `level_conflicts` | conflicts about a shop's unexplained stock level                    |
 """

@@ -4,15 +4,18 @@ A record is stored in one of two forms.  *Expanded*, it has a row for its merged
 every rule applies to it.  *Settled*, it has one small row, on which the stages carry out ordinary changes directly.
 Whatever that row cannot express expands the record, and it settles again once it fits.  Both give the same results.
 
-| module       | job                                                                          |
-|--------------|------------------------------------------------------------------------------|
-| `merged`     | the merged state: the values that the hub publishes, and where they are from |
-| `record`     | an expanded record while a page is processed                                 |
-| `settled`    | the row of a settled record                                                  |
-| `settling`   | converts between the two forms                                               |
-| `stored`     | reads a record's row, in whichever form and format it is                     |
-| `places`     | under which key a system has a record, while a rename has not reached it     |
-| `spellings`  | a system's own spellings of keys                                             |
-| `departures` | where the records went that have left a key, for late movements              |
-| `work`       | the records of one page: read once, changed in memory, committed once        |
+| module         | job                                                                          |
+|----------------|------------------------------------------------------------------------------|
+| `merged`       | the merged state: the values that the hub publishes, and where they are from |
+| `record`       | an expanded record while a page is processed                                 |
+| `settled`      | the row of a settled record                                                  |
+| `settling`     | converts between the two forms                                               |
+| `stored`       | reads a record's row, in whichever form and format it is                     |
+| `places`       | under which key a system has a record, while a rename has not reached it     |
+| `spellings`    | a system's own spellings of keys                                             |
+| `departures`   | where the records went that have left a key, for late movements              |
+| `work`         | the records of one page: read once, changed in memory, committed once        |
+| `posted`       | the movements that a document has posted                                     |
+| `accounts`     | what each shop's stock level should be                                       |
+| `ledger_reads` | a record's ledgers as the store has them now                                 |
 """
