@@ -50,7 +50,7 @@ def command(context: click.Context, rows: int | None, keep: Path | None) -> int:
     help=f"Replay only lines of the N most often sold products.  [default: {SHOP_PRODUCTS}]",
 )
 @click.option("--full", is_flag=True, help="Replay all 1.45 million lines, of all products.")
-@click.option("--postgres", metavar="DSN", help="Keep the ERP's table in this PostgreSQL database instead of SQLite.")
+@click.option("--postgres", metavar="DSN", help="Keep the ERP's tables in this PostgreSQL database instead of SQLite.")
 @click.option(
     "--keep",
     type=click.Path(file_okay=False, path_type=Path),
@@ -63,10 +63,11 @@ def shop(
 ) -> int:
     """Keep an ERP, two web shops and two tills in sync while things fail.
 
-    Published grocery sales are replayed through stand-ins for Shopify and WooCommerce and two tills. The hub is
-    killed, a till goes offline, a shop is down, webhooks are lost, and prices are edited in three places at once.
-    Then a bad script zeroes the prices, and `hub undo` restores them. At the end each system is compared with values
-    computed from the file. Exit status 1 on any difference.
+    Published grocery sales are replayed through stand-ins for Shopify and WooCommerce and two tills. The shops' orders
+    arrive in the ERP, and its shipments go back to them. The hub is killed, a till goes offline, a shop is down,
+    webhooks are lost, and prices are edited in three places at once. Then a bad script zeroes the prices, and
+    `hub undo` restores them. At the end each system is compared with values computed from the file, and each order and
+    shipment must have arrived once. Exit status 1 on any difference.
 
     The demo prints the address of the hub's web console.
     """
