@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,9 @@ from typing import Any
 import crdtsync
 from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.demo.shop.groceries import Basket, Product
+from crdtsync.errors import Overloaded
 
+ATTEMPTS = 30  # each waits for `write_stall_max`
 RECORDS = "default"  # the bucket; a till has no use for the hub's inbox and event log, which are in another
 
 
@@ -23,6 +26,13 @@ class Till:
         )
 
     def sell(self, basket: Basket) -> None:
+        """Writes can stall while the node takes in what it has missed.  A repeat is safe, since movements have ids."""
+        for _ in range(ATTEMPTS - 1):
+            with suppress(Overloaded):
+                return self._book(basket)
+        self._book(basket)
+
+    def _book(self, basket: Basket) -> None:
         with self.node.batch():
             for sku, units in basket.units.items():
                 self.node.map(f"product:{sku}").ledger("stock").post(f"{self.name}:{basket.id}", -units)
