@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from crdtsync.devtools.demo.shop.narrator import Advance
 
-REST_FACTOR = 10  # times the CPU time of a look, since looking must not take the processor from the hub
-REST_SECONDS_MIN = 0.2
+REST_FACTOR = 20  # times the CPU time of a look, since looking must not take the processor from the hub
+REST_SECONDS_MIN, REST_SECONDS_MAX = 0.2, 20
 
 
 class Standing(NamedTuple):
@@ -50,4 +50,5 @@ def wait_for(
             return True
         if not passes and began - improved > patience:
             return False
-        time.sleep(max(REST_FACTOR * (time.thread_time() - used), REST_SECONDS_MIN))
+        rest = REST_FACTOR * (time.thread_time() - used)
+        time.sleep(min(max(rest, REST_SECONDS_MIN), REST_SECONDS_MAX))
