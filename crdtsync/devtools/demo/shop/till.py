@@ -29,7 +29,8 @@ class Till:
         """Writes can stall while the node takes in what it has missed.  A repeat is safe, since movements have ids."""
         for _ in range(ATTEMPTS - 1):
             with suppress(Overloaded):
-                return self._book(basket)
+                self._book(basket)
+                return
         self._book(basket)
 
     def _book(self, basket: Basket) -> None:
