@@ -15,7 +15,7 @@ from crdtsync.kernels import BY_ELEMENT, presence_add, row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import ELEMENT, ELEMENTS, Txn, Verb
+from crdtsync.rows.txn import ELEMENT, ELEMENTS, SLICE, Txn, Verb
 
 NAME = "gset"
 CODE = b"s"
@@ -46,7 +46,7 @@ def value(rows: Sequence[Row], skip: int) -> set[Any]:
 
 def exact_set(present: list[Any]) -> set[Any]:
     """Convert distinct elements to a Python set. Raises InvalidValue if two of them are equal in Python."""
-    elements = set(present)
+    elements = _set_of(present)
     if len(elements) != len(present):
         raise InvalidValue(
             f"A set holds {len(present)} elements, but some of them are equal in Python (such as 1, 1.0 and True).",
@@ -62,8 +62,16 @@ def plain(rows: Sequence[Row], skip: int) -> set[Any] | list[Any]:
 
 def set_or_list(present: list[Any]) -> set[Any] | list[Any]:
     """Convert distinct elements to a Python set, or return the list if two of them are equal in Python."""
-    elements = set(present)
+    elements = _set_of(present)
     return elements if len(elements) == len(present) else present
+
+
+def _set_of(present: list[Any]) -> set[Any]:
+    """Build a set in slices: one call for all elements would hold the GIL, and so keep every writer waiting."""
+    elements = set(present[:SLICE])
+    for at in range(SLICE, len(present), SLICE):
+        elements.update(present[at : at + SLICE])
+    return elements
 
 
 VERBS = (

@@ -94,6 +94,14 @@ def test_a_large_value_is_consistent_under_concurrent_writes(node: crdtsync.Node
     assert not node._store.core.on_change
 
 
+def test_equal_elements_are_noticed_across_the_slices_of_a_large_set(node: crdtsync.Node) -> None:
+    members = node.orset("s")
+    members.update(range(-2500, 1))
+    assert members.value == set(range(-2500, 1))
+    members.add(0.0)
+    assert len(node.get("s")) == 2502 and isinstance(node.get("s"), list)
+
+
 def test_bool_finds_an_element_among_many_tombstones(open_node: Callable[..., crdtsync.Node]) -> None:
     node = open_node(collect_interval=60.0)
     ids = node.orset("ids")
