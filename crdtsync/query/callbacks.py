@@ -63,6 +63,7 @@ class Callbacks:
             "tagged": _tagged,
             "untagged": self._untagged,
             "as_datetime": _as_datetime,
+            "as_number": self._as_number,
             "short_pattern": self._short_pattern,
         }
         for name, function in functions.items():
@@ -111,6 +112,15 @@ class Callbacks:
             return cell
         self.met_wide = self.met_wide or Kind.WIDE in its_type.kinds
         return found
+
+    def _as_number(self, cell: Cell, exact: int) -> Cell:
+        """Return the number that text spells, as a decimal if `exact` is set. Any other cell is returned as it is."""
+        if not isinstance(cell, str) or not _NUMBER.fullmatch(cell):
+            return cell
+        number = Decimal(cell)
+        if -INT_END <= number < INT_END and number == int(number):
+            return int(number)
+        return self.cell(number, False) if exact else float(number)
 
     def _short_pattern(self, cell: Cell) -> Cell:
         if isinstance(cell, str | bytes) and len(cell) > PATTERN_MAX:

@@ -160,15 +160,16 @@ class ExpressionCompiler(ABC):
         operator, operators = node.operator, self.operators
         operands = [self.expression(each, scope) for each in node.operands]
         if operator == "row":
-            return Compiled(f"({joined(operators.alike(operands))})", types.union(each.type for each in operands))
-        if operators.wide and operator in INEQUALITIES and _is_row(node.operands[0]) and operands[0].type.is_decimal:
+            row_type = types.union(each.type for each in operands)
+            return Compiled(f"({joined(operators.alike(operands))})", row_type, is_row=True)
+        if operators.wide and operator in INEQUALITIES and operands[0].is_row and operands[0].type.is_decimal:
             raise self.error(node.at, "Lists cannot be ordered by decimals of over 15 digits", "Compare each part.")
         if operator == "case":
             return self._case(operands)
         if operator == "in":
-            first, *items = operators.compared(operands)
-            is_select = isinstance(last := node.operands[-1], Subquery) and last.role == "in"
-            return Compiled(f"({first.sql} in {joined(items) if is_select else f'({joined(items)})'})", types.BOOL)
+            if isinstance(last := node.operands[-1], Subquery) and last.role == "in":
+                return operators.among_rows(*operands)
+            return operators.among(operands[0], operands[1:])
         if operator in ("like", "glob"):
             text, pattern, *escape = map(operators.as_text, operands)
             return Compiled(f"({text} {operator} {' escape '.join([pattern, *escape])})", types.BOOL)
@@ -218,7 +219,3 @@ class ExpressionCompiler(ABC):
             clauses.append("order by " + ", ".join(terms))
         clauses += [each if isinstance(each, str) else self.expression(each, scope).sql for each in frame]
         return " ".join(clauses)
-
-
-def _is_row(node: Expression) -> bool:
-    return isinstance(node, Operation) and node.operator == "row"

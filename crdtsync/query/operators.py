@@ -58,15 +58,12 @@ class Operators:
         self.needs_wide = self.needs_wide or Kind.WIDE in its_type.kinds
         return Compiled(self._constant(cell), its_type, constant=True)
 
-    def compared(self, operands: list[Compiled]) -> list[Compiled]:
-        """Prepare operands that are compared. Beside a datetime, constant text is read as one."""
-        operands = self.alike(operands)
-        if not any(each.type.kinds & types.DATETIMES for each in operands):
-            return operands
-        return [
-            each._replace(sql=f"as_datetime({each.sql})") if each.constant and each.type.kinds & types.TEXTS else each
-            for each in operands
-        ]
+    def compared(self, first: Compiled, other: Compiled, equality: bool) -> tuple[Compiled, Compiled]:
+        """Prepare two operands that are compared. SQLite would never find text equal to a number."""
+        first, other = self.alike([first, other])
+        if first.is_row or other.is_row:
+            return first, other
+        return _converted(first, other, equality), _converted(other, first, equality)
 
     def sortable(self, operand: Compiled) -> str:
         """Return the SQL by which an operand is sorted."""
@@ -118,10 +115,7 @@ class Operators:
     def binary(self, operator: str, left: Compiled, right: Compiled) -> Compiled:
         """Compile an operator between two operands."""
         if operator in EQUALITIES or operator in INEQUALITIES:
-            left, right = self.compared([left, right])
-            if operator in INEQUALITIES and self.wide and (left.type.is_decimal or right.type.is_decimal):
-                return Compiled(f"(decimal_key({left.sql}) {operator} decimal_key({right.sql}))", types.BOOL)
-            return Compiled(f"({left.sql} {operator} {right.sql})", types.BOOL)
+            return Compiled(self._comparison(operator, left, right), types.BOOL)
         if operator == "||":
             return Compiled(f"({self.as_text(left)} || {self.as_text(right)})", types.TEXT)
         if operator == "->":
@@ -133,6 +127,31 @@ class Operators:
         result = types.INT if left.type.is_whole and right.type.is_whole else types.NUMBER
         sql = f"({self.as_float(left)} {operator} {self.as_float(right)})"
         return Compiled(sql, types.BOOL if operator in ("and", "or") else result)
+
+    def _comparison(self, operator: str, left: Compiled, right: Compiled) -> str:
+        first, second = self.compared(left, right, operator in EQUALITIES)
+        if operator in INEQUALITIES and self.wide and (first.type.is_decimal or second.type.is_decimal):
+            return f"(decimal_key({first.sql}) {operator} decimal_key({second.sql}))"
+        sql = f"({first.sql} {operator} {second.sql})"
+        for text, number in ((left, right), (right, left)):
+            if operator == "=" and number.type == types.INT and _wants_text(text, number) and not number.constant:
+                # It follows from the first test, and lets a join use an index on the number as well.
+                return f"({sql} and {number.sql} = +cast({text.sql} as integer))"
+        return sql
+
+    def among(self, value: Compiled, items: list[Compiled]) -> Compiled:
+        """Compile `in` with a list."""
+        pairs = [self.compared(value, item, True) for item in items]
+        lists: dict[str, list[Compiled]] = {} if pairs else {value.sql: []}  # by the form that the value takes
+        for first, item in pairs:
+            lists.setdefault(first.sql, []).append(item)
+        return Compiled(f"({' or '.join(f'{sql} in ({joined(each)})' for sql, each in lists.items())})", types.BOOL)
+
+    def among_rows(self, value: Compiled, select: Compiled) -> Compiled:
+        """Compile `in` with a subquery."""
+        first, column = self.compared(value, Compiled("c0", select.type), True)
+        sql = select.sql if column.sql == "c0" else f"(select {column.sql} from {select.sql})"
+        return Compiled(f"({first.sql} in {sql})", types.BOOL)
 
     def _calculation(self, operator: str, left: Compiled, right: Compiled) -> Compiled:
         one, other = (each.type.scale if each.type.is_decimal else 0 for each in (left, right))
@@ -214,6 +233,24 @@ class Operators:
 def extracted(sql: str, container: Type) -> Compiled:
     """Return a value that `sql` takes out of JSON."""
     return Compiled(f"untagged({sql})" if Kind.TAGS in container.kinds else sql, types.extracted(container))
+
+
+def _converted(operand: Compiled, other: Compiled, equality: bool) -> Compiled:
+    """Return an operand in the form in which it can be compared with another."""
+    kinds = other.type.kinds
+    if operand.constant and operand.type.kinds & types.TEXTS and kinds & types.DATETIMES:
+        return operand._replace(sql=f"as_datetime({operand.sql})")
+    if equality and _wants_text(other, operand):
+        return Compiled(f"(+cast({operand.sql} as text))", types.TEXT)  # `+` keeps SQLite from converting the other
+    only_numbers = kinds & types.NUMBERS and not kinds & types.TEXTS and not other.constant
+    if operand.constant and operand.type == types.TEXT and only_numbers:  # as from a command line or a form
+        return operand._replace(sql=f"as_number({operand.sql}, {other.type.is_decimal:d})")
+    return operand
+
+
+def _wants_text(text: Compiled, number: Compiled) -> bool:
+    """Return whether a column of text meets integers, as when a key is joined with the id in another record."""
+    return text.type == types.TEXT and not text.constant and Kind.INT in number.type.kinds
 
 
 def _is_short_string(sql: str) -> bool:

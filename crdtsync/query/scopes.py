@@ -19,6 +19,7 @@ class Compiled(NamedTuple):
     units: str | None = None  # for a decimal: SQL for it as an integer of its last place, if that is known to be exact
     literal: Decimal | None = None  # the number that the query has written, of which `sql` is the nearest float
     constant: bool = False  # a literal or a parameter
+    is_row: bool = False  # a list in parentheses
 
 
 Columns = list[tuple[str, Compiled]]

@@ -164,6 +164,26 @@ def test_parameters_that_do_not_fit_are_refused(node: crdtsync.Node, given: Any)
         node.sql("select ?", given)
 
 
+def test_an_id_that_is_a_number_joins_with_a_key_through_either_index(node: crdtsync.Node) -> None:
+    node.update_many({"artist:1": {"name": "AC/DC"}, "artist:01": {"name": "another"}, "artist:x": {"name": "none"}})
+    node.update_many({"album:7": {"artist": 1}, "album:8": {"artist": 0}})
+    node.index("album", "artist")
+    forwards = "select name from album left join artist on artist._key = album.artist order by 1"
+    backwards = "select album._key from artist left join album on artist._key = album.artist order by 1"
+    assert (column(node.sql(forwards)), column(node.sql(backwards))) == ([None, "AC/DC"], [None, None, "7"])
+    assert "SEARCH artist USING INDEX (_key)" in str(node.sql(f"explain {forwards}"))
+    assert "SEARCH album USING INDEX (artist)" in str(node.sql(f"explain {backwards}"))
+    for test in ("_key in (select artist from album)", "_key in (1, 'y')", "_key = 1"):
+        assert column(node.sql(f"select name from artist where {test}")) == ["AC/DC"]
+    assert column(node.sql("select _key from album where artist in (select _key from artist)")) == ["7"]
+
+
+def test_text_that_is_compared_with_a_column_of_numbers_is_read_as_one(shop: crdtsync.Node) -> None:
+    assert column(shop.sql("select name from product where stock < ? order by 1", ["5"])) == ["Kettle", "Rake"]
+    assert column(shop.sql("select name from product where price in ('4.5', 'x')")) == ["Mug"]
+    assert column(shop.sql("select name from product where price < '4.50000000000000000001'")) == ["Mug"]
+
+
 def test_names_of_tables_and_fields(node: crdtsync.Node) -> None:
     node.update_many({"order:1": {"Total": 1, "total": 2, 'a"b': 3, "": 4, "_key": 5}, "Order:1": {"total": 6}})
     node.bucket("eu").update_many({"shop:order:7": {"total": 8}})
