@@ -16,6 +16,7 @@ import msgspec
 from crdtsync.query.tables import Record, Table
 
 ATOMIC_EVENTS = 2500  # changes of fields that are read in one hold of the store's lock: a few milliseconds
+STEP_KEYS, STEP_SCANS = 4096, 32  # after which one step stops reading the feed
 PASSES_MAX = 3  # over the feed, after which `catch_up` no longer waits for the writers to leave a small enough rest
 BACKLOG_MIN, EVENTS_PER_ROW = 100_000, 100  # beyond both, listing the records again is faster than reading the feed
 
@@ -119,12 +120,21 @@ class Copy:
             backlog = self.cursor.backlog()
             if backlog > BACKLOG_MIN and backlog > EVENTS_PER_ROW * len(self.table):
                 raise FeedLost
-            self.apply(self.read(self.cursor.changed(), large=True))
+            self.apply(self.read(self._changed_keys(), large=True))
         elif page := self._source.page(self.selection.bucket, self._unlisted[0], self._after):
             self.apply(Page(page, [], []))
             self._after = page[-1][0]
         else:
             del self._unlisted[0]
+
+    def _changed_keys(self) -> list[str]:
+        """Return the keys of the next changes. Many, and in order, share more of the pages that a commit writes."""
+        keys, passes = set[str](), self.cursor.passes
+        for _ in range(STEP_SCANS):
+            keys.update(self.cursor.changed())
+            if len(keys) >= STEP_KEYS or self.cursor.passes > passes:
+                break
+        return sorted(keys)
 
     def read(self, keys: list[str], large: bool) -> Page:
         """Read those of the keys that belong to the selection."""

@@ -126,6 +126,9 @@ class Reader:
             return timed_out(timeout)
         if code == sqlite3.SQLITE_TOOBIG:
             return QueryTooLarge(f"A value or a row of the query has more than {self._length_max():,} bytes.")
+        if code == sqlite3.SQLITE_FULL:  # a reader writes nothing but temporary files
+            hint = "Sort or group fewer rows, or free space in TMPDIR."
+            return QueryTooLarge("The disk has no room for the temporary files of the query.", hint=hint)
         if code not in (sqlite3.SQLITE_ERROR, sqlite3.SQLITE_MISMATCH):
             return None
         if not plan.wide and (self._callbacks.met_wide or message == "integer overflow"):
