@@ -22,6 +22,7 @@ from crdtsync.node.holdings import Holdings
 from crdtsync.node.maintenance import Alarm
 from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
+from crdtsync.node.queries import Queries
 from crdtsync.node.sessions import Sessions
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, STARTING_OVER
 from crdtsync.rows.keys import Place, check_bucket
@@ -45,15 +46,16 @@ class LocalReplica:
 
     outcome = WriteOutcome  # for the batches that `fast_exit` applies
 
-    def __init__(self, store: Store, config: Config) -> None:
+    def __init__(self, store: Store, config: Config, directory: str | None = None) -> None:
         self.store = store
         self.config = config
         self.batch_bytes_max = config.cluster.batch_bytes_max
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
         self.holdings = Holdings(self)
-        self.notifier = ChangeNotifier(store)
+        self.notifier: ChangeNotifier = ChangeNotifier(store)
         self.sessions: Sessions = Sessions(self, self.notifier)
+        self.queries = Queries(self, directory)
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
         self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked

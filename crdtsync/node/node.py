@@ -28,7 +28,6 @@ from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
 from crdtsync.node.maintenance import Job, Maintenance
-from crdtsync.node.queries import Queries
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
@@ -97,9 +96,9 @@ class Node(TypedAccessors, BulkCalls):
         self._closed = False
         self._resources = open_store(path, config)
         self._store = self._resources.store
-        self.local = LocalReplica(self._store, config)
+        self.local = LocalReplica(self._store, config, self._resources.path)
         self.notifier, self.sessions = self.local.notifier, self.local.sessions
-        self.queries = Queries(self.local, self.bucket, self._resources.path)
+        self.queries = self.local.queries
         self._buckets: dict[str, Bucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
         self._object = self._default._object
@@ -163,7 +162,7 @@ class Node(TypedAccessors, BulkCalls):
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
-                bucket = Bucket(self.local, keys.check_bucket(name), self.queries)
+                bucket = Bucket(self.local, keys.check_bucket(name))
             except CrdtsyncError as error:
                 raise self.local.refused(error) from None
             if len(self._buckets) < self.config.buckets_max:  # further buckets cannot be written to anyway

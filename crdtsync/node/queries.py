@@ -16,7 +16,6 @@ from crdtsync.query.results import Rows
 from crdtsync.storage.filenames import QUERY
 
 if TYPE_CHECKING:
-    from crdtsync.node.bucket import Bucket
     from crdtsync.node.local import LocalReplica
     from crdtsync.query.engine import Engine
 
@@ -26,8 +25,8 @@ PAUSE_MIN = 0.005  # s between two runs of a live query
 class Queries:
     """Thread-safe."""
 
-    def __init__(self, local: LocalReplica, bucket: Callable[[str], Bucket], directory: str | None) -> None:
-        self._local, self._bucket = local, bucket
+    def __init__(self, local: LocalReplica, directory: str | None) -> None:
+        self._local = local
         self._folder = None if directory is None else Path(directory, QUERY)
         self._engine: Engine | None = None
         self._starting = threading.Lock()
@@ -47,7 +46,7 @@ class Queries:
                 from crdtsync.node.query_source import QuerySource
                 from crdtsync.query.engine import Engine
 
-                config, source = self._local.config, QuerySource(self._local, self._bucket)
+                config, source = self._local.config, QuerySource(self._local)
                 self._engine = Engine(source, self._folder, config.query_timeout, config.query_bytes_max)
             return self._engine
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
@@ -13,12 +12,12 @@ from crdtsync.datatypes.record import single
 from crdtsync.datatypes.registry import everything_under
 from crdtsync.errors import InvalidToken, TokenTooOld
 from crdtsync.kernels import maps_read
+from crdtsync.node.bucket import Bucket
 from crdtsync.query.feed import FeedLost, Page, Position
 from crdtsync.rows.txn import SLICE
 from crdtsync.storage.feed.changes import LogScan
 
 if TYPE_CHECKING:
-    from crdtsync.node.bucket import Bucket
     from crdtsync.node.local import LocalReplica
 
 PAGE = 1024  # keys of a listing
@@ -29,9 +28,9 @@ SEEN_MAX = 200_000  # keys that a pass over the feed remembers, to read each onc
 class QuerySource:
     """Implements `crdtsync.query.copies.Host`."""
 
-    def __init__(self, local: LocalReplica, bucket: Callable[[str], Bucket]) -> None:
+    def __init__(self, local: LocalReplica) -> None:
         self.lock = local.store.lock
-        self._local, self._bucket = local, bucket
+        self._local = local
 
     def cursor(self, bucket: str, prefix: str, after: Position | None) -> FeedCursor:
         """Return a cursor at a saved position, or at the end of the feed. Raises FeedLost, BucketNotHeld."""
@@ -39,13 +38,13 @@ class QuerySource:
 
     def page(self, bucket: str, prefix: str, after: str) -> list[tuple[str, Any]]:
         """Return the next keys after the key `after`, with their values."""
-        items = self._bucket(bucket).items(prefix, start=after)
+        items = Bucket(self._local, bucket).items(prefix, start=after)
         by_key = (each for each in groupby(items, itemgetter(0)) if each[0] != after)
         return [(key, _value({item.type: item.value for item in found})) for key, found in islice(by_key, PAGE)]
 
     def read(self, bucket: str, keys: list[str], large: bool) -> Page:
         """Read keys. Without `large`, leave out those with more rows than one hold of the store's lock should read."""
-        page, source = Page([], [], []), self._bucket(bucket)
+        page, source = Page([], [], []), Bucket(self._local, bucket)
         for first in range(0, len(keys), KEYS_AT_ONCE):
             some = keys[first : first + KEYS_AT_ONCE]
             for key, record in zip(some, maps_read(source.writer, bucket, some), strict=True):

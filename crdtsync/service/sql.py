@@ -48,7 +48,9 @@ class Sql:
     async def query(self, message: pb.SqlRequest, parameters: Parameters, context: Any) -> bytes:
         """Run a query, or wait for the next result of a live one."""
         bucket, most = self._node.bucket(message.bucket or DEFAULT_BUCKET).name, self._node.config.query_timeout
-        visible = partial(self._gate.guard.readable_prefixes, self._gate.caller(context) or ANONYMOUS)
+        who = self._gate.caller(context) or ANONYMOUS
+        self._gate.guard.check_reader(who)  # a query without a table takes time too
+        visible = partial(self._gate.guard.readable_prefixes, who)
         request = Request(bucket, message.query, parameters, min(message.timeout_ms / 1000 or most, most), visible)
         try:
             if message.live:

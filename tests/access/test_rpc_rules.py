@@ -57,7 +57,7 @@ def test_rpcs_without_a_fixed_action_check_their_keys(secured: Secured) -> None:
         "Data.Apply": pb.ApplyRequest(operations=[pb.Operation(place=place, verb="flag.enable")]),
         "Data.Read": pb.ReadRequest(queries=[pb.Query(place=place, value=True)]),
         "Data.Scan": pb.ScanRequest(),
-        "Data.Sql": pb.SqlRequest(query="select * from t"),
+        "Data.Sql": pb.SqlRequest(query="select 1"),
         "Data.Index": pb.IndexRequest(table="t", fields=["a"]),
         "Data.Watch": pb.WatchRequest(all_buckets=True),
         "Data.Consume": pb.ConsumeRequest(name="eve/c"),

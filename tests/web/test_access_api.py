@@ -28,6 +28,13 @@ OPEN = {"openapi_document", "whoami", "log_in", "log_out"}  # the only routes th
 BODIES = {
     "apply_operation": {"op": "flag.enable"},
     "apply_batch": {"operations": [{"op": "flag.enable", "key": "x"}]},
+    "run_query": {"query": "select 1"},
+}
+QUERIES = {
+    "list_elements": {"type": "orset"},
+    "follow_query": {"query": "select 1"},
+    "create_index": {"field": "x"},
+    "drop_index": {"field": "x"},
 }
 
 
@@ -70,8 +77,7 @@ def test_every_route_has_a_rule_that_is_enforced(secured: Secured, route: Route)
 
     def status(headers: dict[str, str]) -> int:
         url = secured.api.base_url.join(re.sub(r"\{.*?\}", "x", route.path))
-        query = {"type": "orset"} if route.name == "list_elements" else {}
-        body = BODIES.get(route.name, {})
+        query, body = QUERIES.get(route.name, {}), BODIES.get(route.name, {})
         return secured.api.request(route.method, url, params=query, json=body, headers=headers).status_code
 
     assert status({}) == status({"Authorization": "Bearer wrong"}) == 401

@@ -99,6 +99,7 @@ async def _index(call: Call, bucket: str, table: str, fields: tuple[str, ...], d
 
 
 def _request(call: Call, bucket: str, query: SqlQuery) -> Request:
+    call.guard.check_reader(call.principal)  # a query without a table takes time too
     most, visible = call.node.config.query_timeout, partial(call.guard.readable_prefixes, call.principal)
     timeout = min(query.timeout or most, most)
     return Request(call.node.bucket(bucket).name, query.query, jsonform.decode(query.parameters), timeout, visible)
