@@ -16,6 +16,7 @@ from crdtsync.devtools.demo.shop.groceries import Product
 from crdtsync.devtools.demo.shop.orders import Lines, Order, Shipment, lines_of
 from crdtsync.errors import ConfigError, EnvironmentFault
 
+LOCK_SECONDS = 900  # in a long run, the hub writes up to 50,000 products to SQLite in one transaction
 # Nothing makes an order's reference unique: the comparison has to see an order that arrives twice.
 SCHEMA = """
 CREATE TABLE products (
@@ -178,8 +179,8 @@ class SQLiteErp(Erp):
     lift_rule = "DROP TRIGGER approved"
 
     def __init__(self, folder: Path) -> None:
-        self.settings = {"type": "sqlite", "path": "erp.db", "check_interval": "100ms"}
-        self.db = sqlite3.connect(folder / "erp.db", timeout=60)
+        self.settings = {"type": "sqlite", "path": "erp.db", "check_interval": "100ms", "timeout": LOCK_SECONDS}
+        self.db = sqlite3.connect(folder / "erp.db", timeout=LOCK_SECONDS)
         self.db.execute("PRAGMA journal_mode = WAL")
         self.db.execute("PRAGMA foreign_keys = ON")
 

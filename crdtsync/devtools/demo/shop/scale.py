@@ -12,7 +12,7 @@ MEDIUM_LINES_MAX = 200_000
 POLL_SECONDS_MIN = 2
 LINES_PER_POLL_SECOND = 50_000
 PATIENCE = 60  # seconds without progress after which the demo stops waiting
-LINES_PER_PATIENCE = 100_000  # in a long run, one poll can take minutes
+LINES_PER_PATIENCE = 50_000  # in a long run, one poll can take a quarter of an hour
 POLLS_PER_ERP_WRITE = 4
 # Long runs trade latency for throughput: each node flushes, pushes and writes checkpoints in larger batches.
 BULK_NODE_SETTINGS = {
