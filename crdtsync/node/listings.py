@@ -6,8 +6,8 @@ A range is two row keys, neither of which is inside an object: the rows from `lo
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.handles import Item
@@ -44,7 +44,7 @@ class Listing:
         return self._walk(self._items, *self._bounds(low, high), reverse)
 
     def _walk(
-        self, page: Callable[[bytes, bytes], tuple[list[T], bytes]], low: bytes, high: bytes, reverse: bool
+        self, page: Callable[[bytes, bytes], tuple[Iterable[T], bytes]], low: bytes, high: bytes, reverse: bool
     ) -> Iterator[T]:
         """`page` returns the first objects of a range, and where the rest of the range begins."""
         if not reverse:
@@ -85,18 +85,11 @@ class Listing:
         found, rest = self._grouped(low, high)
         return [each for each in found if _exists(each[1])], rest
 
-    def _items(self, low: bytes, high: bytes) -> tuple[list[Item], bytes]:
+    def _items(self, low: bytes, high: bytes) -> tuple[Iterable[Item], bytes]:
         found, rest = self._grouped(low, high)
         names = [head[:-2].decode() for head, _ in found if head.endswith(keys.MAP)]
         maps = dict(zip(names, maps_read(self._local.store.core.writer, self._name, names), strict=True))
-        items = []
-        for head, rows in found:
-            name, info = head[:-2].decode(), TYPES[head[-1:]]
-            if info.code == keys.MAP and (record := maps[name]):
-                items.append(Item(name, info.name, record))
-            elif _exists(rows):
-                items.append(Item(name, info.name, info.plain(rows, len(head))))
-        return items, rest
+        return _decoded(found, maps), rest
 
     # -- backwards
 
@@ -132,6 +125,16 @@ class Listing:
             if 0 not in probe:  # else it may be inside an object that is written later
                 high = probe
         return first, high
+
+
+def _decoded(found: list[Object], maps: dict[str, dict[str, Any] | None]) -> Iterator[Item]:
+    """Decode objects as they are asked for, since many callers want only the first. `maps` has some of the values."""
+    for head, rows in found:
+        name, info = head[:-2].decode(), TYPES[head[-1:]]
+        if info.code == keys.MAP and (record := maps[name]):
+            yield Item(name, info.name, record)
+        elif _exists(rows):
+            yield Item(name, info.name, info.plain(rows, len(head)))
 
 
 def _exists(rows: list[Row]) -> bool:
