@@ -32,6 +32,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.config import shops
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.links.edit import ACCUMULATING
 from crdtsync.hub.logs import cursors
@@ -128,7 +129,8 @@ class Pipeline:
             for route in self.routes.values()
             if route.flow.entity == entity and route.flow.inbound and not (route.flow.movements or route.flow.dry_run)
         ]
-        readers.sort(key=lambda route: systems.index(route.flow.system))
+        # What was typed into a checkout must not replace what an account or a database has.
+        readers.sort(key=lambda route: (shops.reads_buyers(route.flow), systems.index(route.flow.system)))
         return Merger(Fields(self.config.entities[entity], self.cipher, self.state), readers, links, self.conflicts)
 
     def _layout_of(self, entity: str) -> Layout:

@@ -85,7 +85,23 @@ def numbering_flows(config: HubConfig, system: str, entity: str) -> list[Flow]:
 
 def is_about_customers(flow: Flow) -> bool:
     """Of a shop."""
-    return flow.resource == "customers" or flow.each in (BUYER, [BUYER])
+    return flow.resource == "customers" or reads_buyers(flow)
+
+
+def reads_buyers(flow: Flow) -> bool:
+    """Whether it reads the customers in a shop's orders."""
+    return flow.each in (BUYER, [BUYER])
+
+
+def reads_accounts(config: HubConfig, flow: Flow) -> bool:
+    """Whether it reads a shop's customers themselves, and not those in its orders."""
+    return flow.inbound and flow.resource == "customers" and has_shop_ids(config, flow)
+
+
+def reads_actions(config: HubConfig, flow: Flow) -> bool:
+    """Whether it reads shipments, cancellations or notes that are records of their own, and not a state of an order."""
+    actions = (each for each in config.flows if each.entity == flow.entity and is_action(config, each))
+    return any(not numbering_flows(config, action.system, action.entity) for action in actions)
 
 
 def customer_entities(config: HubConfig) -> set[str]:

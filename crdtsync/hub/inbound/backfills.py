@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
 
 from crdtsync.hub import state
+from crdtsync.hub.config import shops
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.connector_faults import check_page
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -74,9 +76,12 @@ class Backfills:
             backfill = Backfill(state.unique_id(), route.fingerprint, time.time(), latest.complete if latest else "")
             self._rows.put(state.BACKFILLS + route.flow.name, msgspec.structs.asdict(backfill))
 
-    def advance(self, worker: Worker) -> bool:
-        """Start or continue one backfill.  Returns False if none is due."""
+    def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> bool:
+        """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
+        config = self._pipeline.config
         routes = [route for route in self._intake.routes if route.flow.name not in self.blocked]
+        # An order may have another address than its account, and would be taken for somebody else's.
+        routes.sort(key=lambda route: not shops.reads_accounts(config, route.flow))
         for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):
             latest = self._latest(route)
             if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
@@ -84,14 +89,21 @@ class Backfills:
                 return True
             if latest is not None and latest.state == "running":
                 self._tried[route.flow.name] = time.monotonic()
-                self._scan(worker, route, latest)
+                self._scan(worker, route, latest, has_read_until)
                 return True
         return False
 
-    def _scan(self, worker: Worker, route: Route, backfill: Backfill) -> None:
+    def _scan(self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]) -> None:
         flow = route.flow
+        # Only the log tells a new shipment from an old one, so it has to bring a row before the scan does.
+        follows_log = route.exact and shops.reads_actions(self._pipeline.config, flow)
         for page in worker.connector.scan(flow, backfill.position):
             check_page(page, "scan")
+            scanned = time.time()
+            while follows_log and page.events and not has_read_until(scanned):
+                if worker.stopping or worker.paused:
+                    return
+                worker.sleep(WAKE / 4)
             if not self._take_page(worker, route, backfill, page) or worker.paused:
                 return
         backfill.state, backfill.finished = "done", time.time()

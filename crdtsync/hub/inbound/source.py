@@ -152,6 +152,6 @@ class Source:
     def _backfill(self, worker: Worker) -> None:
         """A backfill waits for the stream and the first poll, so that no change falls between them."""
         waiting = bool(self._pages.unstarted)
-        if waiting or not self._backfills.advance(worker):
+        if waiting or not self._backfills.advance(worker, self.has_read_until):
             worker.disconnect()
             worker.sleep(WAKE / 4 if waiting else WAKE)

@@ -25,7 +25,7 @@ def eventually(read, expected):
     try:
         until(lambda: read() == expected, SECONDS)
     except AssertionError:
-        assert read() == expected
+        assert (found := read()) == expected, f"{found!r}, and not {expected!r}"
 
 
 def hub_file(erp, shops, *changes, port=0, settings=POLLING):

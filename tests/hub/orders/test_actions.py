@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub import state
+from crdtsync.hub.ids.translator import Translator
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.selection import Selection
@@ -49,14 +50,10 @@ def test_what_the_erp_has_at_the_first_start_is_never_sent(start, erp, one):
     erp.ship(order, "old", {"A": 1})
     erp.note(order, "old")
     erp.cancel(other)
-    actions.pause(running.pipeline.state, "erp")
-    eventually(lambda: running.workers()["stream/erp"]["state"], "paused")
+    eventually(lambda: running.node.get(f"order:{name}-{sales[1]}")["status"], "cancelled")
     running.stop()
-    erp.ship(order, "old, and read late", {"A": 1})
 
     running = start(one)
-    eventually(lambda: all(prepared for *_, prepared in rows(running, state.ACTIONS)), True)
-    actions.resume(running.pipeline.state, "erp")
     await_deliveries(erp, shop, 1)
     erp("UPDATE shipments SET tracking_number = 'corrected' WHERE tracking_number = 'old'")
     erp.ship(order, "new", {"A": 2})
@@ -67,6 +64,63 @@ def test_what_the_erp_has_at_the_first_start_is_never_sent(start, erp, one):
     assert (shipped(shop, sales[0]), shop.notes(sales[0])) == ([("new", {"A": 2})], [])
     assert shop.order_status(sales[1]) == "open"
     assert letters(running) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_read_late", [False, True])
+def test_what_is_entered_during_the_restart_that_adds_the_flow_waits_for_a_person(start, erp, woo, is_read_late):
+    running = start({"woo": woo}, (WAY_BACK, ""))
+    store, sale = running.pipeline.state, woo.sell({"A": 5})
+    order = erp.await_order({"A": 5})
+    if is_read_late:
+        actions.pause(store, "erp")
+        eventually(lambda: running.workers()["stream/erp"]["state"], "paused")
+    else:
+        actions.pause(store, "woo")
+    running.stop()
+    erp.ship(order, "T", {"A": 1})
+
+    running = start({"woo": woo})
+    if is_read_late:
+        eventually(lambda: all(prepared for *_, prepared in rows(running, state.ACTIONS)), True)
+    else:
+        eventually(lambda: len(list(running.node.keys("shipment:"))), 1)
+    actions.resume(store, "erp" if is_read_late else "woo")
+    eventually(lambda: ["may be old" in reason for reason in reasons(running)], [True])
+    assert shipped(woo, sale) == []
+    replay(store, [letters(running)[0]["id"]], wait=60)
+    assert shipped(woo, sale) == [("T", {"A": 1})]
+
+
+def test_a_shipment_that_is_entered_during_the_first_backfill_is_sent(start, erp, woo, monkeypatch):
+    erp_flow = HUB_FILE[HUB_FILE.index('[[flows]]\nsystem = "erp"\nentity = ["shipment"') :].partition("\n\n")[0]
+    running = start({"woo": woo}, (WAY_BACK, ""), (erp_flow, ""))
+    sale = woo.sell({"A": 5})
+    order = erp.await_order({"A": 5})
+    erp.ship(order, "old", {"A": 1})
+    running.stop()
+    scan = Translator.scan
+
+    def ship_and_scan(self, flow, position):
+        if flow.entity == "shipment":
+            erp.ship(order, "new", {"A": 2})
+        return scan(self, flow, position)
+
+    monkeypatch.setattr(Translator, "scan", ship_and_scan)
+    running = start({"woo": woo}, ("[systems.erp]\n", "[systems.erp]\ncheck_interval = 0.25\n"))
+    eventually(lambda: shipped(woo, sale), [("new", {"A": 2})])
+    assert letters(running) == []
+
+
+@pytest.mark.long
+def test_a_shipment_with_none_of_the_shops_lines_is_a_dead_letter(start, erp, woo):
+    running = start({"woo": woo})
+    sale = woo.sell({"A": 2})
+    order = erp.await_order({"A": 2})
+    erp.commit("DELETE FROM order_lines", f"INSERT INTO order_lines VALUES (70, {order}, 'A', 'Saved again', 2, 1)")
+    erp.ship(order, "T", {"A": 2})
+    eventually(lambda: ["None of its lines" in reason for reason in reasons(running)], [True])
+    assert shipped(woo, sale) == []
 
 
 @pytest.mark.long
@@ -187,9 +241,14 @@ def test_a_shipment_that_only_a_backfill_finds_waits_for_a_person(start, erp, wo
     running.stop()
     running = start({"woo": woo})
     eventually(lambda: ["may be old" in reason for reason in reasons(running)], [True])
-    assert shipped(woo, sale) == []
+    running.stop()
+    running = start({"woo": woo}, (LINES, LINES + 'where = "tracking_number"\n'))
+    await_deliveries(erp, woo, 1)
+    erp("UPDATE shipments SET tracking_number = 'T2' WHERE tracking_number = 'T'")
+    await_deliveries(erp, woo, 2)
+    assert (shipped(woo, sale), len(letters(running))) == ([], 1)
     replay(running.pipeline.state, [letters(running)[0]["id"]], wait=60)
-    assert shipped(woo, sale) == [("T", {"A": 1})]
+    assert shipped(woo, sale) == [("T2", {"A": 1})]
 
 
 def copy(source, target):

@@ -1,11 +1,12 @@
 """One person is one customer, wherever and in whichever order the hub meets them."""
 
 import base64
+import time
 
 import pytest
 
 from crdtsync.hub.operations import actions, verify
-from tests.hub.orders.cycle import DATABASES, eventually, letters
+from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, letters
 
 GUEST = "ada@shop.example"  # of the WooCommerce stand-in
 ERP_FLOW = 'entity = ["customer", "order", "order_line", "refund"]\ndirection = "both"\n'
@@ -162,3 +163,29 @@ def test_shopifys_request_to_forget_erases_the_customer(start, erp, shopify):
     shopify.redact(account)
     eventually(erp.emails, [])
     eventually(lambda: letters(running), [])
+
+
+@pytest.mark.long
+def test_the_first_start_knows_accounts_whose_orders_have_other_addresses(start, erp, woo):
+    erp("INSERT INTO customers (email) VALUES ('ann@example.com'), ('bo@example.com')")
+    account = woo.add_customer("former@example.com")
+    woo.sell({"A": 1}, customer=account)
+    woo.shop.save_customer(woo.shop.posts["customer"][account], {"email": "ann@example.com"})
+    sold = int(time.time())
+    eventually(lambda: int(time.time()) > sold + 2, True)  # so that the first poll does not bring the order
+    running = start({"woo": woo}, settings={"overlap": 1})
+    assert erp.buyer(erp.await_order({"A": 1})) == (1, "ann@example.com")
+    assert (erp.emails(), letters(running)) == (["ann@example.com", "bo@example.com"], [])
+
+
+@pytest.mark.long
+def test_an_order_that_is_read_before_its_account_does_not_change_it(start, erp, woo):
+    account = woo.add_customer("former@example.com", "Former")
+    woo.sell({"A": 1}, customer=account)
+    woo.shop.save_customer(woo.shop.posts["customer"][account], {"email": "ann@example.com", "first_name": "Ann"})
+    running = start({"woo": woo}, (HUB_FILE[HUB_FILE.rindex("[[flows]]") :], ""))
+    order = erp.await_order({"A": 1})
+    running.stop()
+    start({"woo": woo})
+    eventually(lambda: erp("SELECT email, first_name FROM customers"), [("ann@example.com", "Ann")])
+    assert (erp.buyer(order)[1], emails(woo)) == ("ann@example.com", ["ann@example.com"])

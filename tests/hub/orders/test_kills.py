@@ -61,6 +61,13 @@ class Business:
         shop.refund(sale, {"C": 1})
         self.refunds[size] += 1
 
+    def unhandled(self):
+        self.handle_new_orders()
+        return self.sales.keys() - self.handled
+
+    def expected(self):
+        return {size: (self.shipments[size], self.notes[size], size in self.cancelled) for size in self.sales}
+
     def in_shops(self):
         return {
             size: (shipped(shop, sale), shop.notes(sale), shop.order_status(sale) == "cancelled")
@@ -107,16 +114,8 @@ def test_everything_arrives_once(tmp_path, erp, shops, seed):
                 time.sleep(0.1)
             process.close()
         process.start()
-
-        def unhandled():
-            business.handle_new_orders()
-            return business.sales.keys() - business.handled
-
-        eventually(unhandled, set())
-        sizes = list(business.sales)
-        expected = {
-            size: (business.shipments[size], business.notes[size], size in business.cancelled) for size in sizes
-        }
+        eventually(business.unhandled, set())
+        sizes, expected = list(business.sales), business.expected()
         eventually(business.in_shops, expected)
         refunded = "SELECT l.quantity FROM refunds r JOIN order_lines l ON l.order_id = r.order_id AND sku = 'A'"
         eventually(lambda: Counter(size for (size,) in erp(refunded)), business.refunds)

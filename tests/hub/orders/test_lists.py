@@ -1,8 +1,10 @@
-"""`each`, on the documents of a system in memory."""
+"""`each`, on the documents of a system in memory and of the HTTP connector."""
 
 import itertools
+from datetime import UTC, datetime
 
 import pytest
+import urllib3
 
 import crdtsync
 import crdtsync.hub
@@ -13,7 +15,7 @@ from crdtsync.hub.pages import Origin
 from crdtsync.hub.pipeline import Pipeline
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system
-from tests.hub.orders.cycle import LIST_FLOW, letters
+from tests.hub.orders.cycle import LIST_FLOW, eventually, letters
 
 ENTITIES = "[entities.receipt]\n[entities.receipt_item]\nfields = { quantity.type = 'integer' }\n"
 HEADER = flow("till", "in", 'resource = "receipts"\nmap = { state = "state" }', entity="receipt")
@@ -140,3 +142,23 @@ def test_one_backfill_reads_the_lists_too_and_verification_repairs_them(hub, sys
     (report,) = verify.verify(running.pipeline.state)
     assert report["flow"] == "till.receipt.receipts"
     assert items(running.node) == {"s0": 1, "s2": 1}
+
+
+@pytest.mark.parametrize("header", [HEADER, ""])
+def test_documents_that_arrive_by_http(hub, header):
+    till = '[hub]\nlisten = "127.0.0.1:0"\n[systems.till]\ntype = "http"\nwebhook_token = "a-token-of-the-till"\n'
+    running = hub(till + ENTITIES + header + LIST_FLOW)
+
+    def send(body):
+        url, headers = f"http://{running.address}/hooks/till/receipts", {"Authorization": "Bearer a-token-of-the-till"}
+        assert urllib3.request("POST", url, json=body, headers=headers).status == 200
+
+    send(receipt(1, a=1, b=2).data)
+    eventually(lambda: items(running.node), {"a": 1, "b": 2})
+    send([receipt(2, a=5).data, receipt(3, a=1, b=2).data, receipt(4, a=1, c=3).data])
+    eventually(lambda: items(running.node), {"a": 1, "c": 3})
+    send([receipt(5, d=1).data, receipt(6, e=1).data, receipt(7, d=1).data])
+    eventually(lambda: items(running.node), {"d": 1})
+    send({"type": "receipts.deleted", "timestamp": datetime.now(UTC).isoformat(), "data": {"id": 1}})
+    eventually(lambda: items(running.node), {})
+    assert letters(running) == []

@@ -76,7 +76,13 @@ class Lines:
                 f"The shipment has no {self._flow.lines}. It is sent once it has. If an application commits them "
                 "one by one, give the flow a `where` that holds a shipment back until it is complete."
             )
-        return [line for row in rows if (line := self._line(row)) is not None]
+        lines = [line for row in rows if (line := self._line(row)) is not None]
+        if not lines:
+            raise Invalid(
+                "None of its lines is from the shop's order. If they replace lines of that order, ship it in the shop. "
+                "Then drop this letter."
+            )
+        return lines
 
     def _line(self, row: dict[str, Any]) -> dict[str, Any] | None:
         if row.get("line_id") is None:

@@ -2,7 +2,8 @@
 
 | a record                                               | is                                            |
 |--------------------------------------------------------|-----------------------------------------------|
-| whose cause is from before the flow began              | never sent, whatever happens to it later      |
+| that the hub knew of, or backfilled, as the flow began | never sent, whatever happens to it later      |
+| whose cause is as old, but that the hub reads later    | a dead letter, which a replay sends           |
 | that only edits in a shop have caused                  | not sent, since it has happened there already |
 | whose cause is an undo, or a later backfill or repair  | a dead letter, which a replay sends           |
 | that was sent as it is                                 | not sent again, even on request               |
@@ -18,7 +19,7 @@ from crdtsync.hub import expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.config.shops import is_shop
 from crdtsync.hub.connector import Write
-from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER
+from crdtsync.hub.links.edit import EXISTS, NEVER
 from crdtsync.hub.merge.policies import RESOLUTION
 from crdtsync.hub.outbound.actions.lines import Lines
 from crdtsync.hub.outbound.actions.starts import start_of
@@ -34,6 +35,7 @@ log = logging.getLogger("crdtsync.hub")
 
 # In place of the digest of what was sent.
 OLD = "old"
+HELD = "held"  # it may be old, so only a replay sends it, also after an edit
 REVERSED = "reversed"  # in the shop, as when staff open a cancelled order again
 
 REPLAY = "If the shop should get it, send it with `crdtsync hub dlq replay`. Otherwise drop this letter."
@@ -82,7 +84,7 @@ class ActionPlanner(OneWay):
             log.info("%s leaves out the records from before its first start (records: %d)", self._flow.name, count)
 
     def _is_old(self, key: str, record: Merged) -> bool:
-        if not self.start.is_after(self._cause(record).time) or self._rows.get(self._sent_key(key)) is not None:
+        if not self.start.is_surely_old(self._cause(record).time) or self._rows.get(self._sent_key(key)) is not None:
             return False
         try:
             return self._matches(record)
@@ -107,7 +109,10 @@ class ActionPlanner(OneWay):
         for key, record in records.items():
             if record.moved is not None and (sent := work.get(self._sent_key(key))) is not None:
                 # The shop knows an action by its record's key, and would take one under the new key for another.
-                work.late |= {self._sent_key(key): None, self._sent_key(record.moved.key): sent and OLD}
+                work.late |= {
+                    self._sent_key(key): None,
+                    self._sent_key(record.moved.key): HELD if sent == HELD else OLD,
+                }
         items = []
         for key, record in records.items():
             try:
@@ -130,7 +135,7 @@ class ActionPlanner(OneWay):
         sent, cause = work.get(self._sent_key(key)), self._cause(record)
         if cause.system in self._shops:
             if sent not in (None, REVERSED) and record.exists and not self._matches(record):
-                work.late[self._sent_key(key)] = None if sent in (OLD, IN_DOUBT) else REVERSED
+                work.late[self._sent_key(key)] = None if sent in (OLD, HELD, IN_DOUBT) else REVERSED
             return None
         if sent == OLD or not self._matches(record):
             return None
@@ -143,12 +148,12 @@ class ActionPlanner(OneWay):
         item = item_for(self._mapper, key, record, values, values)
         if item is None or force:
             return item
-        if cause.time <= INITIAL and sent is None:
-            raise Invalid(f"A backfill or a verification has found this record, so it may be old. {REPLAY}")
-        if sent is None and self.start.is_after(cause.time):  # the hub was behind when the flow began
-            log.info("%s leaves out %s, which is from before its first start", self._flow.name, key)
-            work.late[self._sent_key(key)] = OLD
-            return None
+        if sent == HELD or (sent is None and self.start.is_after(cause.time)):  # as is all that a backfill finds
+            work.late[self._sent_key(key)] = HELD
+            raise Invalid(
+                "This record may be old: a backfill or a verification has found it, or its system dates it before "
+                f"the flow's first start. {REPLAY}"
+            )
         if cause.system == RESOLUTION and sent in (None, IN_DOUBT):
             raise Invalid(f"This comes from an undo or a resolved conflict, and cannot be taken back. {REPLAY}")
         return item
@@ -160,4 +165,5 @@ class ActionPlanner(OneWay):
             return True
         item.digest = state.digest(sorted(write.data.items()))
         write.id = f"{self._id}-{state.short_digest(write.key)}-{item.digest[:16]}"
-        return write.data.get("lines") != [] and item.digest != work.get(self._sent_key(write.key))
+        sent: str | None = work.get(self._sent_key(write.key))
+        return item.digest != sent

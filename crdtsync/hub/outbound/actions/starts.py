@@ -1,4 +1,4 @@
-"""When each flow of actions began.  What its sources had by then is never sent."""
+"""When each flow of actions began.  What its sources had by then is not sent."""
 
 from __future__ import annotations
 
@@ -19,11 +19,19 @@ from crdtsync.hub.state import State
 class Start(Struct, array_like=True):
     time: float
     dry_run: bool
+    last_run: float  # when a hub last ran without the flow.  Nobody may have dealt with what was entered since
     prepared: str = ""  # the fingerprint with which the flow has set its old records aside
 
     def is_after(self, edited: float) -> bool:
-        """Some databases date their changes in whole seconds."""
-        return edited < (self.time // 1 if edited % 1 == 0 else self.time)
+        return _is_before(edited, self.time)
+
+    def is_surely_old(self, edited: float) -> bool:
+        return _is_before(edited, self.last_run)
+
+
+def _is_before(edited: float, moment: float) -> bool:
+    """Some databases date their changes in whole seconds."""
+    return edited < (moment // 1 if edited % 1 == 0 else moment)
 
 
 def note_starts(config: HubConfig, store: State) -> None:
@@ -31,14 +39,16 @@ def note_starts(config: HubConfig, store: State) -> None:
     flows = {flow.name: flow for flow in config.flows if is_action(config, flow)}
     stored = {name: Start(*row) for name, row in store.rows.items(state.ACTIONS)}
     store.rows.delete_all([state.ACTIONS + name for name in stored if name not in flows])
+    now = time.time()
+    last_run = max((min(beat["time"], now) for _, beat in store.rows.items(state.HEARTBEATS)), default=now)
     for name, flow in flows.items():
         if name not in stored or stored[name].dry_run != flow.dry_run:
-            store.rows.put(state.ACTIONS + name, Start(time.time(), flow.dry_run))
+            store.rows.put(state.ACTIONS + name, Start(now, flow.dry_run, last_run))
 
 
 def start_of(store: State, flow: Flow) -> Start:
     row = store.rows.get(state.ACTIONS + flow.name)
-    return Start(time.time(), flow.dry_run) if row is None else Start(*row)
+    return Start(time.time(), flow.dry_run, time.time()) if row is None else Start(*row)
 
 
 def scanned_sources(pipeline: Pipeline, flow: Flow) -> list[Route]:
