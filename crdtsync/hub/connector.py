@@ -216,6 +216,7 @@ class Write:
     previous: dict[str, Any] | None = None  # the key that the row has now, in the shape of `key_data`
     transition: Transition | None = None  # then `data` is the record just after that change, and the order matters
     only_new: bool = False  # if a row has the key, change nothing and answer `stale`, without an event
+    is_first: bool = False  # of a one-way flow with a `map`: the system has confirmed no write of this record yet
 
 
 @dataclass(slots=True)
@@ -278,6 +279,7 @@ class Connector:
     Options: ClassVar[type[Table]] = Table
 
     coarse_versions: ClassVar[bool] = False  # two states of a record can share a version, as with whole seconds
+    never_reuses_refs: ClassVar[bool] = False  # so a read with the `ref` and version of a deletion was made before it
     marks_own_writes: ClassVar[bool] = False  # `stream` reports the hub's writes too, in order and with `Event.own`
     counts_deliveries: ClassVar[bool] = False  # the system drops a message that `stream` takes and returns too often
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses

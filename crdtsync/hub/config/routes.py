@@ -28,6 +28,7 @@ class Route:
     fingerprint: str  # of what the flow reads and writes.  When it changes, the flow is backfilled and delivered again
     reading: Mapper  # of the flow that reads the same link, if another one does
     exact: bool  # the system has a log in which every change has a version of its own
+    never_reuses_refs: bool  # a record that the system has deleted does not return under its reference
     places: str  # names the rows about keys that differ in the system: of the link, or of a one-way flow
     moves_rows: bool  # the hub changes keys in place there
     # By field, the levels that the system changes by itself and does not count.  The hub keeps an account of each.
@@ -58,6 +59,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             fingerprint=_fingerprint(config, flow, two_way),
             reading=mapper_for(config, reader, fields, store),
             exact=connector.marks_own_writes and not history,
+            never_reuses_refs=connector.never_reuses_refs,
             places=state.digest(flow.entity, link_name(reader) if reader.inbound else [flow.name])[:12],
             moves_rows=writer.outbound
             and writer.deliver == "state"

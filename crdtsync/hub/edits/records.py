@@ -75,6 +75,8 @@ class RecordReader:
         gone = event.deleted or event.erase
         if gone:
             records = [record for record in records if not self._was_never_taken(work, record, arrival)]
+        elif self._route.never_reuses_refs and self._precedes_deletion(work, records, arrival, located):
+            return reading.finding("unchanged", [record.name for record in records])
         if not records:
             return reading.finding("ignored" if gone or reading.values or reading.values_error else "filtered")
         if reading.values_error is not None:
@@ -111,6 +113,16 @@ class RecordReader:
         link.observe(route.rules, {EXISTS: False}, arrival.version, arrival.time, own=True)
         record.dirty[route.link_prefix] = route.rules
         return True
+
+    def _precedes_deletion(self, work: Work, records: list[Record], arrival: Arrival, located: Located) -> bool:
+        """Whether the event was read before the deletion of its row, although it has the deletion's version."""
+        if arrival.event.ref is None or located.is_renamed or located.replaced:  # the row may return to an earlier key
+            return False
+        links = (work.link(record, self._route.link_prefix) for record in records)
+        return any(
+            link.known.get(EXISTS) is False and link.ref == arrival.event.ref and link.version == arrival.version
+            for link in links
+        )
 
     def _snapshot(self, work: Work, record: Record, reading: Reading) -> Snapshot:
         """Raises Invalid if the entity's validation refuses it."""

@@ -24,6 +24,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.spelling import plain_form
 
 IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
+FIRST_IN_DOUBT = "?1"  # the same, until it has confirmed a first write
 
 RowSource = Callable[[Sequence[str]], list[bytes | None]]
 
@@ -113,6 +114,7 @@ class OneWay:
             may_have = sent or force or not record.exists
             deletes = record.erased or (self._flow.deletes and may_have)
             return item_for(mapper, key, record, None, {}) if deletes else None
+        item.write.is_first = not sent or sent == FIRST_IN_DOUBT
         item.digest = state.digest(self._route.fingerprint, sorted(item.write.data.items()))
         return item if force or item.error or item.digest != sent else None
 
@@ -134,7 +136,8 @@ class OneWay:
         """Store what has to survive a crash during the write."""
         if self._remembers:
             work = Work(self._pipeline.state)
-            work.late = {self._sent_key(item.write.key): IN_DOUBT for item in items}
+            for item in items:
+                work.late[self._sent_key(item.write.key)] = FIRST_IN_DOUBT if item.write.is_first else IN_DOUBT
             self._pipeline.committer.commit(work)
 
     # -- confirm
