@@ -28,17 +28,20 @@ SCOPES = (
     *("write_products", "write_inventory", "read_locations", "write_orders", "read_returns", "write_customers"),
     "write_merchant_managed_fulfillment_orders",
 )
-# The fields whose scopes the stand-in enforces.  A scope to write includes that to read.
+# The fields whose scopes the stand-in enforces, each with those of which one is enough.
 GUARDED = {
-    "fulfillmentOrders": "read_merchant_managed_fulfillment_orders",
-    "fulfillmentCreate": "write_merchant_managed_fulfillment_orders",
-    "returns": "read_returns",
-    "return": "read_returns",
-    "variant": "read_products",
-    "inventoryLevel": "read_inventory",
-    "orderCancel": "write_orders",
-    "customerCreate": "write_customers",
+    "fulfillmentOrders": ("read_merchant_managed_fulfillment_orders",),
+    "fulfillmentCreate": ("write_merchant_managed_fulfillment_orders",),
+    "returns": ("read_returns",),
+    "return": ("read_returns",),
+    "variant": ("read_products",),
+    "inventoryLevel": ("read_inventory",),
+    "location": ("read_locations", "read_inventory"),
+    "locations": ("read_locations", "read_inventory"),
+    "orderCancel": ("write_orders",),
+    "customerCreate": ("write_customers",),
 }
+LOCATION_NAMES = re.compile(r"\blocations\([^{]*{ nodes {[^}]*\bname\b")
 BULK_RESULTS_MAX = 5
 
 
@@ -54,8 +57,9 @@ def _parse(query: str, real: GraphQLSchema | None) -> DocumentNode:
 
 
 @lru_cache(maxsize=512)
-def _guarded_fields(query: str) -> list[str]:
-    return [name for name in GUARDED if re.search(rf"\b{name}\s*[({{]", query)]
+def _guarded_fields(query: str) -> dict[str, tuple[str, ...]]:
+    found = {name: scopes for name, scopes in GUARDED.items() if re.search(rf"\b{name}\s*[({{]", query)}
+    return found | {"name": ("read_locations",)} if LOCATION_NAMES.search(query) else found
 
 
 def _longest_list(value: Any) -> int:
@@ -102,9 +106,10 @@ class Api:
             return _error("Send one operation", "BAD_REQUEST"), 0
         if _longest_list(variables) > PAGE_MAX:
             return _error(f"An input array has more than {PAGE_MAX} items", "MAX_INPUT_SIZE_EXCEEDED"), 0
-        for name in _guarded_fields(query):
-            if not {GUARDED[name], GUARDED[name].replace("read_", "write_")}.intersection(self.scopes):
-                return _error(f"Access denied for {name} field. Required access: {GUARDED[name]}", "ACCESS_DENIED"), 0
+        for name, scopes in _guarded_fields(query).items():
+            if not any(scope in self.scopes or scope.replace("read_", "write_") in self.scopes for scope in scopes):
+                message = f"Access denied for {name} field. Required access: {' or '.join(scopes)}"
+                return _error(message, "ACCESS_DENIED"), 0
         fields = operation.selection_set.selections
         mutates = operation.operation is OperationType.MUTATION
         fragments = {node.name.value: node for node in document.definitions if isinstance(node, FragmentDefinitionNode)}

@@ -3,13 +3,18 @@
 import json
 import random
 import time
+from contextlib import closing
 from decimal import Decimal
 from threading import Event
 
 import pytest
 
+from crdtsync.hub import config
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.connector import Page
 from crdtsync.hub.connectors.shopify import Shopify
 from crdtsync.hub.connectors.shopify.api import Api
+from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.webhooks import post
 from tests.hub.connectors import shopify_support
@@ -24,6 +29,7 @@ from tests.hub.connectors.shopify_support import (
     attach,
     captured,
     hub_file,
+    scanned,
 )
 from tests.hub.contract import SECONDS, down
 from tests.system.integration.waiting import until
@@ -207,3 +213,44 @@ def test_a_deletion_outlasts_a_poll_that_was_under_way(hub, shop, monkeypatch):
     shop.add_product("B", "Bell", 1, 1)
     until(lambda: list(node.keys("product:")) == ["product:B"], SECONDS)
     assert set(shop.products()) == {"B"}
+
+
+def test_a_read_from_the_second_of_a_deletion_does_not_bring_the_record_back(hub, shop, monkeypatch):
+    """No poll reports the deletion here, so a record that came back would stay.  A new variant with the SKU counts."""
+    second, late = int(time.time()), []
+    monkeypatch.setattr(Shopify, "poll", lambda *_: iter([Page([late.pop(0) for _ in late[:]], {})]))
+    monkeypatch.setattr(Api, "now", property(lambda _: second, lambda *_: None), raising=False)
+    shop._shop.now = lambda: second
+    shop.topics.clear()
+    shop.add_product("A", "Anvil", 1, 1)
+    text = hub_file(shop.settings | {"poll_interval": "20ms"})
+    node = attach(shop, hub(text)).node
+    until(lambda: "product:A" in node, SECONDS)
+    with closing(new_connector(config.parse(text), "shopify")) as reader:
+        before = scanned(reader)["A"]
+        node.delete("product:A")
+        until(lambda: not shop.products() and not any(consumer.lag for consumer in node.consumers()), SECONDS)
+        shop.add_product("B", "Bell", 1, 1)
+        late.extend([before, scanned(reader)["B"]])
+        until(lambda: "product:B" in node, SECONDS)
+        assert "product:A" not in node
+        shop.add_product("A", "Axe", 1, 1)
+        late.append(scanned(reader)["A"])
+        until(lambda: "product:A" in node and node.map("product:A").value["title"] == "Axe", SECONDS)
+
+
+def test_a_one_way_flow_erases_only_values_that_it_has_written(hub, shop, systems):
+    shop.add_product("A", "Anvil", 1, 1)
+    (variant,) = shop._shop.variants.values()
+    variant.barcode = "4001"
+    flow = f'entity = "product"\ndirection = "out"\nmap = {{ price = "price", barcode = "barcode" }}{QUICK}'
+    running = hub(hub_file(shop.settings, flow).replace('tags = "lww"', 'barcode = "lww"') + ERP)
+
+    def barcode_after(price, barcode):
+        systems["erp"].put("A", "products", price=price, barcode=barcode)
+        until(lambda: shop.products()["A"]["price"] == price, SECONDS)  # one mutation writes both
+        return variant.barcode
+
+    assert [barcode_after(price, None) for price in (2, 3)] == ["4001"] * 2
+    assert not any(each["differences"] for each in Reconciler(running.pipeline.state, running.config).with_store())
+    assert (barcode_after(4, "4002"), barcode_after(5, None)) == ("4002", None)

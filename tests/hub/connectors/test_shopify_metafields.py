@@ -66,7 +66,9 @@ def test_a_definition_decides_the_type_and_a_bad_value_spares_the_rest(shop, con
     good, bad = write(connect(FLOW), *writes)
     assert (good.status, shop.metafields("A", variant=True)) == ("ok", {"custom.cost": ("number_decimal", "3")})
     assert (bad.status, "custom.cost" in bad.reason, list(shop.metafields("B"))) == ("rejected", True, ["custom.care"])
-    assert (write(connect(FLOW), change("A", **care(None)))[0].status, shop.metafields("A")) == ("ok", {})
+    connector = connect(FLOW)
+    cleared = change("A", ref=scanned(connector)["A"].ref, **care(None))
+    assert (write(connector, cleared)[0].status, shop.metafields("A")) == ("ok", {})
 
 
 def test_an_edit_in_the_shop_is_not_overwritten(shop, connect, monkeypatch):

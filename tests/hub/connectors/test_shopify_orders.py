@@ -294,6 +294,12 @@ def test_check_names_the_missing_scopes(shop, connect):
 
     assert [found(flow) for flow in (SHIPMENTS, CANCELLATIONS, NOTES, CUSTOMERS)] == [[]] * 4
     shop.api.scopes = ["read_orders", "read_customers"]
-    assert found(SHIPMENTS) == ["write_merchant_managed_fulfillment_orders, write_orders"]
+    assert found(SHIPMENTS) == ["read_locations, write_merchant_managed_fulfillment_orders, write_orders"]
     assert found(CANCELLATIONS) == found(NOTES) == ["write_orders"]
     assert found(CUSTOMERS) == ["write_customers"]
+
+
+def test_the_scopes_that_check_names_are_enough_to_ship(shop, connect, order):
+    shop.api.scopes = []
+    shop.api.scopes = connect(SHIPMENTS).check()[0].message.split("Add ")[1].split(", and")[0].split(", ")
+    assert outcome(connect(SHIPMENTS), shipment(order)) == "ok"

@@ -114,6 +114,47 @@ def test_an_app_with_the_first_releases_scopes_goes_on_and_is_warned(shop, conne
     assert (returns.warning, routing.warning) == (True, True)
 
 
+def test_an_app_that_may_not_read_the_names_of_locations_goes_on(shop, connect):
+    shop.add_product("A", "Anvil", 1, 10)
+    annex = shop.add_location("Annex", {"A": 5})
+    shop.api.scopes = ["read_products", "read_inventory", "read_orders", "read_merchant_managed_fulfillment_orders"]
+    connector = connect(MOVEMENTS)
+    position = start(connector)
+    shop.sell({"A": 3}, location=annex)
+    assert units(events(connector.poll(position))[0]) == {"A": 0}
+    assert any(f"Use one of 1001, {annex}." in each.message for each in connect(MOVEMENTS, location=5).check())
+
+
+def test_an_app_that_cannot_see_locations_is_warned(shop, connect):
+    shop.api.scopes = ["read_orders", "read_returns", "read_merchant_managed_fulfillment_orders"]
+    (problem,) = connect(MOVEMENTS, webhook_secret=None).check()
+    assert (problem.warning, "read_locations" in problem.message) == (True, True)
+
+
+@pytest.mark.parametrize(("locations", "requests_made"), [(1, 0), (2, 1)])
+def test_the_webhooks_of_orders_are_completed_together(shop, connect, monkeypatch, locations, requests_made):
+    shop.add_product("A", "Anvil", 1, 100)
+    for _ in range(locations - 1):
+        shop.add_location("Annex", {"A": 5})
+    connector, requests, queries, execute = connect(MOVEMENTS), captured(shop), [], shop.api.execute
+    assert connector.reader.installation.scopes  # which is read once a minute
+    for _ in range(10):
+        shop.sell({"A": 1})
+    monkeypatch.setattr(shop.api, "execute", lambda query, given: queries.append(query) or execute(query, given))
+    assert len({event.ref for event in completed(connector, requests)}) == 10
+    assert len(queries) == requests_made
+
+
+def test_a_creation_that_finds_a_variant_erases_nothing(shop, connect):
+    shop.add_product("A", "Anvil", 1, 10)
+    (variant,) = shop._shop.variants.values()
+    variant.barcode, connector = "4001", connect()
+    (result,) = write(connector, change("A", title="Axe", barcode=None))
+    assert (result.event.data["title"], variant.barcode) == ("Axe", "4001")
+    write(connector, change("A", ref=result.event.ref, barcode=None))
+    assert variant.barcode is None
+
+
 def test_an_order_takes_only_what_the_location_fulfils(shop, connect):
     for sku in "AB":
         shop.add_product(sku, sku, 1, 10)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
+from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings
 from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.hub.connectors.shopify.completion import completed
@@ -39,6 +40,7 @@ class Shopify(Connector):
     Settings = settings.Settings
     Options = settings.Options
     coarse_versions = True
+    never_reuses_refs = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
@@ -113,8 +115,11 @@ class Shopify(Connector):
             if in_bulk
             else self.reader.scan(flow.resource, position or "0", total)
         )
+        kept = KeptValues(flow, self.flows, self.stored_notes)
         for page in pages:
             page.events = self._adapted(page.events)
+            if flow.resource == "products":
+                kept.hide(page.events)
             yield page
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
@@ -136,7 +141,8 @@ class Shopify(Connector):
             return rename(self.products, writes)
         paths = (path for _, path in written_paths(flow))
         tracked = [".".join(path) for path in paths if path == ("stock",) or (len(path) == 2 and path[0] == "levels")]
-        return self.products.write(writes, creates=flow.creates, tracked=tracked)
+        kept = KeptValues(flow, self.flows, self.stored_notes)
+        return self.products.write(writes, kept, creates=flow.creates, tracked=tracked)
 
     def close(self) -> None:
         self.api.http.close()

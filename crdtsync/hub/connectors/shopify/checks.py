@@ -19,7 +19,8 @@ TOPICS = {
     "customers": ["customers/create", "customers/update", "customers/delete"],
 }
 ORDER_SCOPES = {
-    "shipments": {"write_orders", "write_merchant_managed_fulfillment_orders"},  # the first is for the journal
+    # The first is for the journal, and the last shows which units one fulfillment can take.
+    "shipments": {"write_orders", "write_merchant_managed_fulfillment_orders", "read_locations"},
     "cancellations": {"write_orders"},
     "order_notes": {"write_orders"},
 }
@@ -61,14 +62,17 @@ def _blind_spots(reader: Reader, flow: Flow) -> Iterator[Problem]:
     if "read_returns" not in reader.installation.scopes:
         message = "Without the scope read_returns, goods that a return puts back into stock are not booked. Add it."
         yield Problem(message, flow, warning=True)
-    if reader.orders.needs_routing and not reader.installation.shows_routing:
+    if reader.orders.may_need_routing and not reader.installation.locations:
+        message = "Without the scope read_locations, the sales of all the shop's locations are taken from one. Add it."
+        yield Problem(message, flow, warning=True)
+    elif reader.orders.needs_routing and not reader.installation.shows_routing:
         message = f"The shop has several locations. Without the scope {ROUTING_SCOPES[0]}, the sales of all of them"
         yield Problem(f"{message} are taken from one. Add it.", flow, warning=True)
 
 
 def _locations(reader: Reader, flows: Sequence[Flow]) -> Iterator[Problem]:
     found, location = reader.installation.locations, reader.api.settings.location
-    choices = ", ".join(f"{id} ({name})" for id, name in found.items())
+    choices = ", ".join(f"{id} ({name})" if name else id for id, name in found.items())
     needed = any(path == ("stock",) for flow in flows for _, path in written_paths(flow))
     if location and location not in found:
         yield Problem(f"The shop has no active location {location}. Use one of {choices}.", key="location")

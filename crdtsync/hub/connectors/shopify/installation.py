@@ -31,7 +31,7 @@ class Installation:
 
     @property
     def locations(self) -> dict[str, str]:
-        """The names of the active locations by id.  Empty if the app may not see them."""
+        """The active locations by id, with their names if the app may read those.  Empty if it may not see them."""
         self._refresh()
         return self._locations
 
@@ -53,5 +53,6 @@ class Installation:
         granted = {each["handle"] for each in self._api.query(queries.SCOPES)["currentAppInstallation"]["accessScopes"]}
         self._scopes = granted | {scope.replace("write_", "read_") for scope in granted}
         visible = not self._scopes.isdisjoint(("read_locations", "read_inventory"))
-        nodes = chain(*self._api.pages(queries.LOCATIONS, "locations")) if visible else ()
-        self._locations = {number(node["id"]): node["name"] for node in nodes}
+        document = queries.LOCATIONS if "read_locations" in self._scopes else queries.LOCATION_IDS
+        nodes = chain(*self._api.pages(document, "locations")) if visible else ()
+        self._locations = {number(node["id"]): node.get("name", "") for node in nodes}

@@ -24,6 +24,7 @@ START_BULK = """mutation($query: String!) {
 BULK = "query($id: ID!) { bulkOperation(id: $id) { status errorCode url } }"
 SCOPES = "{ currentAppInstallation { accessScopes { handle } } }"
 LOCATIONS = listing("locations", "id name")
+LOCATION_IDS = listing("locations", "id")  # which the scope read_inventory allows; a name needs read_locations
 SUBSCRIPTIONS = listing("webhookSubscriptions", "topic uri")
 
 

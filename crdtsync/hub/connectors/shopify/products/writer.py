@@ -7,8 +7,10 @@ the first read stands in for it: a value that the hub has not seen makes the wri
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.shopify import queries
 from crdtsync.hub.connectors.shopify.api import chunks
 from crdtsync.hub.connectors.shopify.mutations import INPUTS_MAX, Call, Mutation
@@ -38,15 +40,22 @@ class ProductWriter:
         self._stock = StockWriter(reader)
         self._renamed: dict[str, str] = {}  # by new SKU, the variants that the search may not find under it yet
 
-    def write(self, writes: Sequence[Write], *, creates: bool, tracked: Sequence[str]) -> list[Result]:
+    def write(
+        self, writes: Sequence[Write], kept: KeptValues, *, creates: bool, tracked: Sequence[str]
+    ) -> list[Result]:
         """`tracked`: the levels that Shopify is to track for new products, by their flat names."""
         items = [Item(write, write.key_data["sku"]) for write in writes]
         self._locate(items)
         live = [item for item in items if item.ok]
-        kept = [item for item in live if not item.write.deleted]
-        created = create(self.reader, self._stock, [item for item in kept if creates and not item.id], tracked)
-        existing = [item for item in kept if item.id and item not in created]
+        staying = [item for item in live if not item.write.deleted]
+        new = [item for item in staying if not item.id]
+        for item in new:
+            kept.not_found(item.write)
+        created = create(self.reader, self._stock, new if creates else [], tracked)
+        existing = [item for item in staying if item.id and item not in created]
         for item in existing:
+            if item.write.ref is None and (event := item.result.event):
+                item.write = replace(item.write, changed=kept.changes(item.write, event.ref, event.data))
             item.plan()
         updated = [item for item in existing if item.changes]
         self._stock.write(updated)

@@ -1,0 +1,87 @@
+"""The values that a shop's product keeps, although the record that is written to it has nulls for them.
+
+A flow's first write of a record may find a product that the shop has had all along.  The record's nulls then only say
+that its source has no such values, so they erase nothing.  A two-way flow goes on to read the shop's values.  A one-way
+flow sends the nulls again with every change, so the fields are noted, until the record has had a value for them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+from crdtsync.hub.connector import Event, Notes, Write
+from crdtsync.hub.spec import Flow
+
+DEPTH_MAX = 3  # of a field, as in metafields.NAMESPACE.KEY.  What that holds is written as a whole
+
+Data = dict[str, Any]
+Path = tuple[str, ...]  # of a field, which may be nested
+
+
+def is_two_way(flow: Flow, flows: Sequence[Flow]) -> bool:
+    """Whether the hub also reads what a flow writes.  `flows` are those of its system."""
+    return any(other.inbound and (other.entity, other.link) == (flow.entity, flow.link) for other in flows)
+
+
+class KeptValues:
+    def __init__(self, flow: Flow, flows: Sequence[Flow], notes: Notes) -> None:
+        self._two_way, self._notes, self._flow = is_two_way(flow, flows), notes, flow
+
+    def not_found(self, write: Write) -> None:
+        """Note whether a product that appears later is the staff's.  Call it before a creation is sent."""
+        name = self._name("is foreign", write.key)
+        if write.is_first or (self._flow.creates and self._notes.get(name)):
+            self._notes.put(name, not self._flow.creates)
+
+    def changes(self, write: Write, ref: Any, present: Data) -> Data:
+        """What to send of a write without a reference, which has found the product `ref` with the data `present`."""
+        nulls = list(_nulls(write.changed))
+        if self._two_way:
+            return _without(write.changed, nulls)
+        name = self._name("kept in", ref)
+        if (noted := self._notes.get(name)) is not None:
+            kept = [path for path in nulls if list(path) in noted]
+        elif self._is_foreign(write):
+            kept = [path for path in nulls if _value(present, path) not in (None, "", [])]
+        else:
+            return write.changed
+        if noted is None or len(kept) != len(noted):
+            self._notes.put(name, [list(path) for path in kept])
+        return _without(write.changed, kept)
+
+    def hide(self, events: list[Event]) -> None:
+        """Show the kept values of a scan as null, or verification would take them for differences."""
+        for event in () if self._two_way else events:
+            for path in self._notes.get(self._name("kept in", event.ref)) or ():
+                if isinstance(owner := _value(event.data, path[:-1]), dict):
+                    owner[path[-1]] = None
+
+    def _is_foreign(self, write: Write) -> bool:
+        """Whether the flow has never written to the product that it has found."""
+        noted = self._notes.get(self._name("is foreign", write.key))
+        return write.is_first if noted is None else bool(noted)
+
+    def _name(self, kind: str, subject: Any) -> str:
+        return f"{self._flow.entity} {kind} {subject}"
+
+
+def _nulls(data: Data, above: Path = ()) -> Iterator[Path]:
+    for name, value in data.items():
+        if value is None:
+            yield (*above, name)
+        elif isinstance(value, dict) and len(above) + 1 < DEPTH_MAX:
+            yield from _nulls(value, (*above, name))
+
+
+def _value(data: Any, path: Sequence[str]) -> Any:
+    for name in path:
+        data = data.get(name) if isinstance(data, dict) else None
+    return data
+
+
+def _without(data: Data, paths: Collection[Path]) -> Data:
+    rest = {name: value for name, value in data.items() if (name,) not in paths}
+    for name in {path[0] for path in paths if len(path) > 1}:
+        rest[name] = _without(data[name], [path[1:] for path in paths if path[0] == name])
+    return rest
