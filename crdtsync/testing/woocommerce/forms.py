@@ -34,6 +34,11 @@ def plain_text(text: str) -> str:
     return re.sub(r"[ \t\r\n]+", " ", text).strip(" ")
 
 
+def user_name(text: str) -> str:
+    """A user's first or last name as it is stored."""
+    return BARE_AMPERSAND.sub("&amp;", plain_text(text))
+
+
 def typed(text: str) -> str:
     """The HTML that shows a text as it is."""
     return html.escape(text, quote=False).replace("\\", "&#092;")

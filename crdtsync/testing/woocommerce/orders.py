@@ -15,6 +15,7 @@ TAKING = ("processing", "on-hold", "completed")  # the statuses that take an ord
 RETURNING = ("cancelled", "pending", "failed")  # and those that put it back
 OFFLINE = ("", "bacs", "cheque", "cod")  # payment methods without a gateway
 BUILT_IN = (*OFFLINE, "paypal")  # any other stands for a plugin that acts on changes of the status
+STATUS_BEFORE_TRASH = "_wp_trash_meta_status"  # a key in an order's metadata
 
 
 @dataclass(slots=True, eq=False)
@@ -55,7 +56,6 @@ class Order(Post):
     paid: int = 0  # when
     completed: int = 0
     has_taken_stock: bool = False
-    status_before_trash: str = ""
     refunds: tuple[Refund, ...] = ()
     notes: tuple[Note, ...] = ()
     meta: dict[str, Any] = field(default_factory=dict)
@@ -111,7 +111,8 @@ class Orders:
     def _call_gateway(self, order: Order, status: str) -> None:
         """Plugins capture a payment when its order is completed, and void or refund it when that is cancelled."""
         if order.transaction_id and order.refundable > 0:
-            is_capture = status in ("processing", "completed") and not order.paid
+            is_authorized = not order.paid or order.meta.get("_paypal_status") == "AUTHORIZED"
+            is_capture = status in ("processing", "completed") and is_authorized
             is_plugins = status in ("completed", "cancelled") and order.payment_method not in BUILT_IN
             self.money_moved += is_capture or is_plugins
 
@@ -202,11 +203,11 @@ class Orders:
 
     def trash(self, order: Order) -> None:
         """The order keeps the stock that it has taken."""
-        order.status_before_trash, order.status = order.status, "trash"
+        order.meta[STATUS_BEFORE_TRASH], order.status = f"wc-{order.status}", "trash"
         self._shop.save("order", order, "deleted")
 
     def restore(self, order: Order) -> None:
-        order.status = order.status_before_trash
+        order.status = order.meta.pop(STATUS_BEFORE_TRASH).removeprefix("wc-")
         self._shop.notify("order.updated", order.id)
         self._shop.save("order", order, "restored")
 

@@ -73,6 +73,7 @@ class Shapes:
             "regular_price": item.regular_price,
             "sale_price": item.sale_price,
             "on_sale": bool(item.sale_price),
+            "virtual": item.virtual,
             "manage_stock": item.manage_stock or ("parent" if holder else False),
             "stock_quantity": holder.stock_quantity if holder else None,
             "stock_status": when_sold_out if is_sold_out else "instock",

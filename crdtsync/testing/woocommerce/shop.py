@@ -23,6 +23,7 @@ FORMS: dict[str, Callable[[Any], Any]] = {
     "weight": forms.decimal,
     "stock_quantity": forms.whole,
     "manage_stock": bool,
+    "virtual": bool,
     "backorders": str,
     "status": str,
     "type": str,
@@ -39,6 +40,7 @@ class Product(Post):
     description: str = ""
     short_description: str = ""
     weight: str = ""
+    virtual: bool = False
     manage_stock: bool = False
     stock_quantity: int | None = None
     backorders: str = "no"
@@ -187,8 +189,8 @@ class Shop:
         saved = customer or Customer(id=next(self.user_ids))
         self.emails.pop(saved.email.lower(), None)
         saved.email, self.emails[email.lower()] = email, saved
-        saved.first_name = forms.plain_text(fields.get("first_name", saved.first_name))
-        saved.last_name = forms.plain_text(fields.get("last_name", saved.last_name))
+        saved.first_name = forms.user_name(fields.get("first_name", saved.first_name))
+        saved.last_name = forms.user_name(fields.get("last_name", saved.last_name))
         saved.phone = fields.get("billing", {}).get("phone", saved.phone)
         self.save("customer", saved, "updated" if customer else "created")
         return saved

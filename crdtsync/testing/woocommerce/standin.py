@@ -73,7 +73,7 @@ class WooCommerceStandIn(StandIn):
     def add_product(self, sku: str, title: str, price: Price, stock: int | None, **fields: Any) -> None:
         """Add a product.  With a stock of None, its stock is not managed.
 
-        `fields` are others of the API: `type`, `description`, `sale_price`, `weight` or `backorders`.
+        `fields` are others of the API: `type`, `description`, `sale_price`, `weight`, `backorders` or `virtual`.
         """
         with self.lock:
             self.shop.create({"sku": sku, **_fields(title, price, stock), **fields})
@@ -138,7 +138,8 @@ class WooCommerceStandIn(StandIn):
         """The `id`, `email`, `first_name` and `last_name` of each customer."""
         with self.lock:
             return [
-                {"id": number, "email": each.email, "first_name": each.first_name, "last_name": each.last_name}
+                {"id": number, "email": each.email}
+                | {"first_name": html.unescape(each.first_name), "last_name": html.unescape(each.last_name)}
                 for number, each in sorted(self.shop.posts["customer"].items())
             ]
 

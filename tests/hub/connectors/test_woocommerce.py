@@ -308,6 +308,17 @@ def test_a_product_in_the_trash_returns_only_in_a_one_way_flow(shop, connect):
     assert list(shop.products()) == ["TEA"]
 
 
+@pytest.mark.parametrize(("creates", "sale_price"), [(True, ""), (False, "3")])
+def test_a_one_way_flow_knows_who_has_created_a_product(shop, connect, creates, sale_price):
+    """The hub's creation is repeated as if its answer were lost."""
+    woo = connect(PRODUCTS | {"direction": "out", "creates": creates})
+    write(woo, "MUG", {"name": "Mug", "regular_price": 4, "sale_price": 3}, is_first=True)
+    if not creates:
+        shop.add_product("MUG", "Mug", "4", None, sale_price="3")
+    assert write(woo, "MUG", {"regular_price": 4, "sale_price": None}, is_first=creates).status == "ok"
+    assert shop.shop.skus["MUG"].sale_price == sale_price
+
+
 def test_ignored_stock_is_reported(shop, connect):
     shop.add_product("GIFT", "Voucher", "10", None)
     result = write(connect(), "GIFT", {"stock_quantity": 5})

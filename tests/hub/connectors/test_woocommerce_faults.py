@@ -401,3 +401,25 @@ def test_plain_permalinks_are_named(shop, connect):  # noqa: F811
     shop.plain_permalinks = True
     with pytest.raises(Unavailable, match="Settings > Permalinks"):
         connect().check()
+
+
+def test_a_one_way_flow_erases_only_values_that_it_has_written(hub, world, shop):
+    shop.add_product("CAP", "Cap", "18", None, description="A plain cap.", sale_price="15")
+    entity = FILE.format(fields="description = {}", settings=table(shop.settings), quick="").split("[[flows]]")[0]
+    flow = f'[[flows]]\nsystem = "woo"\nentity = "item"\ndirection = "out"\n{QUICK}\n'
+    columns = "map = {title = 'title', price = 'price', sale_price = 'sale_price', description = 'description'}"
+    shop.down = True
+    world.running = running = ready(hub(entity + flow + world.erp.flow("in", columns)))
+
+    def values_after(sku, title, sale="NULL"):
+        row = f"products (id, title, price, sale_price) VALUES ('{sku}', '{title}', '18', {sale})"
+        world.erp.run(f"INSERT INTO {row} ON CONFLICT (id) DO UPDATE SET title = '{title}', sale_price = {sale}")
+        until(lambda: rows(running, state.SENT))  # so the very first attempt is made while the shop is down
+        shop.down = False
+        until(lambda: shop.products().get(sku, {}).get("title") == title)
+        return shop.shop.skus[sku].description, shop.shop.skus[sku].sale_price
+
+    assert [values_after("CAP", title) for title in "12"] == [("A plain cap.", "15")] * 2
+    assert not world.differences()
+    assert (values_after("CAP", "3", 12), values_after("CAP", "4")) == (("A plain cap.", "12"), ("A plain cap.", ""))
+    assert (values_after("HAT", "1", 12), values_after("HAT", "2")) == (("", "12"), ("", ""))

@@ -8,6 +8,7 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.testing.woocommerce import WooCommerceStandIn
+from crdtsync.testing.woocommerce.posts import ApiError
 from tests.hub.connectors.test_woocommerce import CUSTOMERS, connect, events_of, start_of, webhook  # noqa: F401
 from tests.hub.connectors.woocommerce_support import recording
 
@@ -222,6 +223,21 @@ def test_a_shipment_captures_only_if_the_flow_says_so(shop, send, read, sale, ke
     assert (shop.order_status(order), shop.money_moved, read(order)["status"]) == (status, moved, "shipped")
 
 
+def test_a_paypal_payment_that_is_still_authorized_is_not_captured(shop, send):
+    order = shop.sell({"TEA": 1})
+    shop.shop.posts["order"][order].meta["_paypal_status"] = "AUTHORIZED"
+    assert send("shipments", "1", {"order_id": order}).status == "ok"
+    assert (shop.order_status(order), shop.money_moved) == ("open", 0)
+
+
+@pytest.mark.parametrize(("virtual", "status"), [(True, "shipped"), (False, "open")])
+def test_a_virtual_item_is_not_waited_for(shop, send, read, virtual, status):
+    shop.add_product("BOOK", "Book", "5", None, virtual=virtual)
+    order = shop.sell({"TEA": 1, "BOOK": 1})
+    assert send("shipments", "1", {"order_id": order, "lines": [{"sku": "TEA", "quantity": 1}]}).status == "ok"
+    assert shop.order_status(order) == read(order)["status"] == status
+
+
 @pytest.mark.parametrize("refund", [False, True])
 def test_a_cancellation_takes_effect_once(shop, send, read, refund):
     order = shop.sell({"TEA": 3})
@@ -291,3 +307,17 @@ def test_a_customers_unseen_edit_or_deletion_is_not_undone(shop, connect):  # no
     assert (shop.customers()[0]["first_name"], shop.writes) == ("Anne", 1)
     assert rename("Ann", deleted=True).event.deleted
     assert (rename("Ann", ref=[0, ann]).status, rename("Ann").status, shop.customers()) == ("stale", "rejected", [])
+
+
+def test_a_customers_name_is_plain_text(shop, send):
+    data = {"email": "office@example.com", "last_name": "Smith & Sons"}
+    assert [send("customers", "erp-1", data).event.data["last_name"] for _ in range(2)] == ["Smith & Sons"] * 2
+    assert shop.writes == 1
+
+
+def test_a_shop_that_wants_a_password_for_a_new_customer(shop, send, monkeypatch):
+    def refuse(*_):
+        raise ApiError(400, "rest_missing_callback_param", "Missing parameter(s): password")
+
+    monkeypatch.setattr(shop.shop, "save_customer", refuse)
+    assert refused(send("customers", "erp-1", {"email": "bo@example.com"}), "Accounts & Privacy")

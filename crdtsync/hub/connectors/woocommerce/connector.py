@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
+from crdtsync.hub.connectors.kept_values import KeptValues, is_two_way
 from crdtsync.hub.connectors.woocommerce import settings
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused
 from crdtsync.hub.connectors.woocommerce.cancellations import CancellationWriter
@@ -171,7 +172,11 @@ class WooCommerce(Connector):
         return self.can("scan") and flow.resource in QUERIES and not flow.movements
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
-        return self.reader.scan(flow, position)
+        kept = KeptValues(flow, self.flows, self.stored_notes)
+        for page in self.reader.scan(flow, position):
+            if flow.resource == "products":
+                kept.hide(page.events)
+            yield page
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
         return self.reader.fetch(flow.resource, refs)
@@ -179,10 +184,11 @@ class WooCommerce(Connector):
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if flow.resource in ORDER_WRITERS:
             return ORDER_WRITERS[flow.resource](self.api, flow).write(writes)
-        two_way = any(other.inbound and (other.entity, other.link) == (flow.entity, flow.link) for other in self.flows)
+        two_way = is_two_way(flow, self.flows)
         if flow.resource == "customers":
             return CustomerWriter(self.api, flow, two_way=two_way).write(writes)
-        writer = Writer(self.api, self.reader, flow, two_way=two_way, has_record=self.has_record)
+        kept = KeptValues(flow, self.flows, self.stored_notes)
+        writer = Writer(self.api, self.reader, flow, kept, two_way=two_way, has_record=self.has_record)
         return writer.rename(writes) if writes and writes[0].previous is not None else writer.write(writes)
 
     def close(self) -> None:

@@ -16,6 +16,11 @@ TEXTS = ("email", "first_name", "last_name", "phone")
 STAFF = ("administrator", "shop_manager", "editor", "author", "contributor")
 # A shop manager may change only the users with certain roles.
 FORBIDDEN = ("woocommerce_rest_cannot_edit", "woocommerce_rest_cannot_delete")
+NEEDS_LOGIN = "rest_missing_callback_param"  # a password or a user name, which the shop is not set to generate
+LOGIN_ADVICE = (
+    "Under WooCommerce > Settings > Accounts & Privacy, let the shop generate the login and send a link to set the "
+    "password. Then replay this letter."
+)
 
 
 class CustomerWriter:
@@ -31,7 +36,7 @@ class CustomerWriter:
         except Refused as error:
             if not (error.is_about_the_item or error.code in FORBIDDEN):
                 raise
-            return Result("rejected", str(error))
+            return Result("rejected", f"{error} {LOGIN_ADVICE}" if error.code == NEEDS_LOGIN else str(error))
 
     def _apply(self, write: Write) -> Result:
         number = write.ref[1] if write.ref else as_id(write.key_data.get("id"))

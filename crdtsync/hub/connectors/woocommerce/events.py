@@ -60,8 +60,8 @@ def translate(resource: str, item: Item, parent: Item | None = None) -> Event:
         event = Event(resource, item, time=at or None, version=at, ref=[0, number], aliases=[f"{resource}:{number}"])
         if resource == "products":
             _product(event, parent)
-        elif resource == "customers" and "billing" in item:
-            event.data = {**item, "phone": item["billing"].get("phone") or None}
+        elif resource == "customers":
+            event.data = _customer(item)
     except MALFORMED as error:
         return malformed(resource, item, error)
     return event
@@ -69,6 +69,12 @@ def translate(resource: str, item: Item, parent: Item | None = None) -> Event:
 
 def malformed(resource: str, item: Item, error: Exception) -> Event:
     return Event(resource, item, error=f"This is not one of WooCommerce's {resource}: {error!r}.")
+
+
+def _customer(item: Item) -> Item:
+    """WordPress escapes a user's names with some saves of the account, and not with others."""
+    names = {name: from_html(item[name]) for name in ("first_name", "last_name") if item.get(name)}
+    return item | names | ({"phone": item["billing"].get("phone") or None} if "billing" in item else {})
 
 
 def _product(event: Event, parent: Item | None) -> None:

@@ -10,7 +10,7 @@ from collections import Counter
 from decimal import Decimal
 from typing import Any
 
-from crdtsync.hub.connectors.woocommerce.events import Item
+from crdtsync.hub.connectors.woocommerce.events import Item, meta_of
 from crdtsync.hub.connectors.woocommerce.order_object import DRAFTS, SHIPMENT, refunded_units, shipments_of
 from crdtsync.hub.connectors.woocommerce.order_writes import OrderWriter, Rejected, as_id, digest
 from crdtsync.hub.connectors.woocommerce.product_values import number
@@ -18,6 +18,7 @@ from crdtsync.hub.connectors.woocommerce.texts import as_text, from_html, stored
 
 TRACKING = ("carrier", "tracking_number", "tracking_url")
 CLOSED = ("cancelled", "refunded", "failed", *DRAFTS)
+UNCAPTURED = ("pending", "authorized")  # a PayPal payment in such a state is captured when its order is completed
 
 Units = Counter[int]  # by the id of the order's line
 Asked = tuple[int | None, str, int]  # the id of a line or else a SKU, and a quantity
@@ -57,7 +58,7 @@ class ShipmentWriter(OrderWriter):
         if not units:
             raise Rejected(f"Order {order['id']} has nothing left to ship. Drop this letter if it is a second entry.")
         lines = [{"id": line, "quantity": quantity} for line, quantity in units.items()]
-        shipment = shipment | {"lines": lines, "is_last": not due - units, "revision": 0}
+        shipment = shipment | {"lines": lines, "is_last": self._are_virtual(order, due - units), "revision": 0}
         self._announce(order, key, shipment, "Shipped:")
         self.update(order, key, shipment, "completed" if shipment["is_last"] and self._may_complete(order) else "")
 
@@ -65,6 +66,14 @@ class ShipmentWriter(OrderWriter):
         """What is neither shipped nor refunded."""
         refunds = self.api.refunds(order["id"]) if order.get("refunds") else []
         return _ordered(order) - shipped - refunded_units(*refunds)
+
+    def _are_virtual(self, order: Item, rest: Units) -> bool:
+        """Whether no parcel has to follow for these units.  A line that has taken stock is taken for goods, unread."""
+        lines = [line for line in order["line_items"] if line["id"] in rest]
+        if any("_reduced_stock" in meta_of(line) or not line.get("product_id") for line in lines):
+            return False
+        products = (self.api.one(f"products/{line.get('variation_id') or line['product_id']:d}") for line in lines)
+        return all(product and product.get("virtual") for product in products)
 
     def _is_same(self, order: Item, asked: list[Asked] | None, shipped: Units, earlier: Item) -> bool:
         """Whether the lines are only named in another way than before."""
@@ -79,6 +88,8 @@ class ShipmentWriter(OrderWriter):
         options = self.flow.options
         if options.capture:
             return bool(options.complete) and order["status"] in ("processing", "on-hold")
+        if as_text(meta_of(order).get("_paypal_status")).lower() in UNCAPTURED:
+            return False
         return bool(options.complete) and order["status"] == "processing" and self.is_passive(order)
 
     def _announce(self, order: Item, key: str, shipment: Item, heading: str) -> None:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.woocommerce import product_values as values
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone, path_of
 from crdtsync.hub.connectors.woocommerce.events import (
@@ -35,9 +36,17 @@ class Writer:
     """One batch.  `two_way` says that the hub also reads these products, so that the shop's edits count."""
 
     def __init__(
-        self, api: Api, reader: Reader, flow: Flow, *, two_way: bool, has_record: Callable[[Flow, str], bool]
+        self,
+        api: Api,
+        reader: Reader,
+        flow: Flow,
+        kept: KeptValues,
+        *,
+        two_way: bool,
+        has_record: Callable[[Flow, str], bool],
     ) -> None:
         self._api, self._reader, self._flow, self._two_way, self._has_record = api, reader, flow, two_way, has_record
+        self._kept = kept
         self._results: dict[str, Result] = {}
         self._held_back: dict[str, str] = {}  # by key, why a price was left out
 
@@ -104,14 +113,16 @@ class Writer:
         unusable = values.unusable_sku(sku)
         items = [] if unusable else found.get(stored_sku(sku).casefold(), [])
         stranger = self._is_another_records(sku, items[0]) if items else ""
+        if not items:
+            self._kept.not_found(write)
         if (write.deleted and stranger) or (not items and (write.deleted or not self._flow.creates)):
             self._results[write.key] = Result()
         elif reason := unusable or _shared_sku(items) or stranger:
             self._results[write.key] = Result("rejected", reason)
         elif items:
-            # The hub has never read this product, or its variations inherit from it.  So a null erases nothing.
-            keeps_values = self._two_way or items[0]["type"] == "variable"
-            changed = {name: value for name, value in write.changed.items() if value is not None or not keeps_values}
+            changed = self._kept.changes(write, _ref(items[0]), items[0])
+            if items[0]["type"] == "variable":  # its variations inherit its values, so a null never erases one
+                changed = {name: value for name, value in changed.items() if value is not None}
             return replace(write, ref=_ref(items[0]), changed=changed)
         return write
 
