@@ -202,6 +202,8 @@ class Account(Struct, array_like=True):
             has_rested = not young and self.moved_at <= until
             amount = self._confirmed(amount, is_certain=has_rested or all(each.is_late for each in old))
         if total != amount:
+            if self.moved_at <= until:  # all wait together, or opposite ones would take turns and never be judged
+                young = [replace(each, seen=max(each.seen, now)) for each in young]
             young.append(replace(max(old, key=lambda each: abs(each.amount)), amount=total - amount, seen=now))
         self.differences, self.expected = young, self.expected + amount
         seen = max((each.seen for each in old), default=0)
