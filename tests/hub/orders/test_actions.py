@@ -12,7 +12,8 @@ from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.selection import Selection
 from tests.hub.helpers import rows
-from tests.hub.orders.cycle import HUB_FILE, eventually, letters, shipped
+from tests.hub.ids.databases import SQLite
+from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, letters, shipped
 
 WAY_BACK = HUB_FILE[
     HUB_FILE.index("[[flows]]                               # the way back") : HUB_FILE.rindex("[[flows]]")
@@ -92,6 +93,7 @@ def test_what_is_entered_during_the_restart_that_adds_the_flow_waits_for_a_perso
     assert shipped(woo, sale) == [("T", {"A": 1})]
 
 
+@pytest.mark.parametrize("erp", DATABASES, indirect=True)
 def test_a_shipment_that_is_entered_during_the_first_backfill_is_sent(start, erp, woo, monkeypatch):
     erp_flow = HUB_FILE[HUB_FILE.index('[[flows]]\nsystem = "erp"\nentity = ["shipment"') :].partition("\n\n")[0]
     running = start({"woo": woo}, (WAY_BACK, ""), (erp_flow, ""))
@@ -99,7 +101,8 @@ def test_a_shipment_that_is_entered_during_the_first_backfill_is_sent(start, erp
     order = erp.await_order({"A": 5})
     erp.ship(order, "old", {"A": 1})
     running.stop()
-    scan = Translator.scan
+    scan, entered = Translator.scan, int(time.time())
+    eventually(lambda: int(time.time()) > entered, True)  # MariaDB dates its changes in whole seconds
 
     def ship_and_scan(self, flow, position):
         if flow.entity == "shipment":
@@ -107,7 +110,8 @@ def test_a_shipment_that_is_entered_during_the_first_backfill_is_sent(start, erp
         return scan(self, flow, position)
 
     monkeypatch.setattr(Translator, "scan", ship_and_scan)
-    running = start({"woo": woo}, ("[systems.erp]\n", "[systems.erp]\ncheck_interval = 0.25\n"))
+    slow_log = [("[systems.erp]\n", "[systems.erp]\ncheck_interval = 0.25\n")] if isinstance(erp.db, SQLite) else []
+    running = start({"woo": woo}, *slow_log)
     eventually(lambda: shipped(woo, sale), [("new", {"A": 2})])
     assert letters(running) == []
 

@@ -1,5 +1,6 @@
 """The guide's hub file, from a sale to its shipment."""
 
+import time
 from decimal import Decimal
 
 import pytest
@@ -101,6 +102,8 @@ movements = "stock"
 def test_the_lines_of_refunds_come_in_beside_the_stock(start, erp, shops):
     erp("CREATE TABLE refund_lines (id INTEGER PRIMARY KEY, refund_id, line_id, quantity, restocked)")
     running = start(shops, ("[entities.note]", REFUND_LINES + "[entities.note]"))
+    counted = int(time.time())  # WooCommerce would date a sale of this second before the opening count
+    eventually(lambda: int(time.time()) > counted, True)
     for size, shop in enumerate(shops.values(), 3):
         shop.refund(shop.sell({"A": size, "B": 1}), {"A": size - 1})
     joined = "refund_lines r JOIN order_lines l ON l.id = line_id JOIN refunds f ON f.id = refund_id"
