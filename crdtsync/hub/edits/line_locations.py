@@ -25,7 +25,7 @@ class LineLocations:
             if (expression := each.map.get(self.ledger(location))) and (path := expressions.plain_path(expression))
         }
         self._names = {location: location for location in self.all} | mirrored | spec.locations
-        self._mirrors = any(each.outbound and not each.counts for each in products) and bool(mirrored)
+        self.are_mirrored = any(each.outbound and not each.counts for each in products) and bool(mirrored)
         sellers = [f for f in products if f.outbound and not f.counts and spec.field in (f.map or f.fields)]
         # A shop that gets one level for several locations has its own name for the place where it keeps that.
         self._has_own_names = bool(sellers) and not (mirrored or spec.locations)
@@ -38,11 +38,11 @@ class LineLocations:
         return self.all[0] if self.all else ""
 
     def ledger(self, location: str) -> str:
-        return location_field(self._field, location) if location else self._field
+        return location_field(self._field, location or self.first) if self.all else self._field
 
     def is_ignored(self, name: str) -> bool:
         """A shop that mirrors some locations may have others, whose stock is not the hub's."""
-        return self._names.get(name, "" if self._mirrors and name else None) == ""
+        return self._names.get(name, "" if self.are_mirrored and name else None) == ""
 
     def named(self, name: str) -> str | None:
         """The location that the system means, or None if it leaves the choice to the hub.  Raises Invalid."""

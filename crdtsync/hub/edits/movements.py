@@ -121,6 +121,8 @@ class MovementReader:
                 found = self._revisions(work, line, goal.amount, arrival.time)
             lines[place] = found[-1].line if found else line
             revisions += found
+            if not (found or line.amount) and (posted is None or arrival.version != posted.version):
+                self._note_empty_line(work, line, arrival.time)
         for revision in revisions:  # only now, since any line may be refused
             if not is_deleted(revision.record):
                 self._book(work, row_key, revision, arrival, is_new=posted is None)
@@ -130,6 +132,12 @@ class MovementReader:
             changed_at = time.time() if self._spec.at else math.inf
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values())).row()
         return list(dict.fromkeys(revision.record.name for revision in revisions))
+
+    def _note_empty_line(self, work: Work, line: PostedLine, at: Time) -> None:
+        """It may have been sold and cancelled since the hub last looked."""
+        for _, accounts in self._accounts:
+            if accounts.are_kept(work):
+                accounts.note_empty_line(work, work.record(self._flow.entity, line.key), at)
 
     def _book(self, work: Work, row_key: str, revision: _Revision, arrival: Arrival, *, is_new: bool) -> None:
         """`is_new`: the document is, so its movements have their own times.  A revision is made by the event."""
@@ -160,8 +168,8 @@ class MovementReader:
     def _lines_of(self, work: Work, posted: Posted | None) -> Lines:
         lines, first = Lines(), self._locations.first
         for stored in posted.lines if posted else ():
-            line = self._followed(work, stored if stored.location or not first else replace(stored, location=first))
-            lines[line.key, line.id, line.location] = line
+            line = self._followed(work, stored)
+            lines[line.key, line.id, line.location or first] = line
         return lines
 
     def _followed(self, work: Work, line: PostedLine) -> PostedLine:
@@ -174,8 +182,15 @@ class MovementReader:
     def _wanted(self, work: Work, document: Document, lines: Lines, when: Time) -> Goals:
         """A document's amounts by the keys that their records have now.  New lines are added to `lines`."""
         wanted, unplaced, names = Goals(), Goals(), {}
+        first = self._locations.first
         for line, key, named in self._keyed(work, document, lines, when):
             location, names[key, line.id] = self._locations.named(line.location), named
+            if location and (old := lines.get((key, line.id, first))) and not old.location:
+                # It is from before the ledger had locations, and their counts have its goods.  So it does not move.
+                if old.was_posted:
+                    location = first
+                elif location != first and self._locations.are_mirrored:  # the hub did not follow that one then
+                    continue
             goal = (unplaced if location is None else wanted).setdefault((key, line.id, location or ""), _Wanted())
             goal.amount += line.amount
             goal.returns += line.returns
@@ -184,8 +199,9 @@ class MovementReader:
         for place in wanted:
             key, id, location = place
             if (known := lines.get(place)) is None:
-                known = PostedLine(key, id, 0, when, since=last_departure(work, self._flow.entity, key))
-            lines[place] = replace(known, named=names[key, id], location=location)
+                since = last_departure(work, self._flow.entity, key)
+                known = PostedLine(key, id, 0, when, since=since, location=location)
+            lines[place] = replace(known, named=names[key, id])
         return wanted
 
     def _place(self, record: Record, id: str, goal: _Wanted, lines: Lines, wanted: Goals) -> None:
@@ -274,7 +290,7 @@ class MovementReader:
     def _ledgers_of(self, location: str) -> set[str]:
         """Until a record's next merge, its first location may lack the ledger from before there were any."""
         ledger = self._locations.ledger(location)
-        return {ledger, self._spec.field} if location == self._locations.first else {ledger}
+        return {ledger, self._spec.field} if location in ("", self._locations.first) else {ledger}
 
 
 def _next_revision(line: PostedLine, amount: int, when: float) -> PostedLine:

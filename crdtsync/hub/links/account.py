@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 DIFFERENCES_MAX = 16
 ESTIMATES = 3  # that a product which never rests needs for a verdict
+ESTIMATES_MAX = 10  # where each of them may be due to an order that was cancelled before it was read
 DOUBT_SECONDS = 900  # for which a doubt lasts on a product that never rests
 SECOND = 1.0  # shops date their changes in whole seconds
 
@@ -82,6 +83,9 @@ class Account(Struct, array_like=True):
     verdict: Verdict | None = None
     estimates: list[int] = []  # of the difference, from successive waits during which the product sold
     moved_at: float = 0  # when the hub last saw the level change
+    hidden_until: float = 0  # an order that was read without any units may have held some until then
+    counted_at: float = 0  # the time of the ledger's latest count
+    lacks_count: bool = False  # the hub has yet to write that count to the shop
 
     @property
     def unexplained(self) -> int:
@@ -126,7 +130,9 @@ class Account(Struct, array_like=True):
         self._stir(now)
         self.expected += amount
         for each in self.differences:
-            if not each.is_order and each.amount * amount > 0 and each.seen + SECOND > since:
+            if each.is_order or each.at <= self.counted_at < at:  # a count lies between the two
+                continue
+            if each.amount * amount > 0 and each.seen + SECOND > since:
                 explained = _towards_zero(each.amount, amount)
                 each.amount, amount = each.amount - explained, amount - explained
         self.differences = [each for each in self.differences if each.amount]
@@ -159,16 +165,42 @@ class Account(Struct, array_like=True):
         level = self.level
         if target == self.expected:
             return level
-        # Only goods that the shop has gained since the last count can justify more than the ledger has.
-        recent = (each for each in self.differences if each.at > counted_at)
-        gained = sum(min(each.amount, 0) if each.is_order else each.amount for each in recent)
-        gained += self.disputed if self.verdict and self.verdict.at > counted_at else 0
-        if level == target and not gained:
-            return level
-        wanted = min(level + target - self.expected, target + max(gained, 0))
+        ceiling = target + self._change_since(counted_at)
+        wanted = min(level + target - self.expected, ceiling)
+        if level <= ceiling:  # a count has taken away what the shop has lost too
+            wanted = max(wanted, level)
         if self.doubt is not None and wanted > max(level, target):
             wanted = max(level, target, wanted - self.doubt.highest)
         return wanted if least is None else max(wanted, min(level, least))
+
+    def _change_since(self, counted_at: float) -> int:
+        """What the shop has lost since the last count, or else what it has surely gained."""
+        recent = [each for each in self.differences if each.at > counted_at]
+        change = sum(each.amount for each in recent)
+        change += self.disputed if self.verdict and self.verdict.at > counted_at else 0
+        not_taken = sum(each.amount for each in recent if each.is_order and each.amount > 0)
+        return change if change <= 0 else max(change - not_taken, 0)
+
+    def follow_count(self, target: int, counted_at: float) -> bool:
+        """Take the time of the ledger's latest count.  Returns whether the account has changed.
+
+        While the shop lacks a count, staff may type it in.  So the count also supersedes later differences, as far as
+        they bring the level nearer to it.
+        """
+        if counted_at <= self.counted_at and not self.lacks_count:
+            return False
+        before = (self.counted_at, self.lacks_count, self.differences)
+        self.counted_at, self.lacks_count = max(self.counted_at, counted_at), target != self.expected
+        due = target - self.expected
+        room = _towards_zero(due, due - sum(each.amount for each in self.differences if each.at <= self.counted_at))
+        differences = []
+        for each in self.differences:
+            typed = 0 if each.is_order or each.at <= self.counted_at else _towards_zero(each.amount, room)
+            room -= typed
+            parts = replace(each, amount=typed, at=self.counted_at - SECOND), replace(each, amount=each.amount - typed)
+            differences += [part for part in parts if part.amount]
+        self.differences = differences
+        return before != (self.counted_at, self.lacks_count, differences)
 
     def add_doubt(self, amount: int, now: float) -> None:
         """The shop may differ by this amount through the hub's own doing.  That is never booked as an adjustment."""
@@ -199,8 +231,7 @@ class Account(Struct, array_like=True):
         by_own_time = sorted(young, key=lambda each: not (each.is_order and each.at < until + SECOND))
         amount = _towards_zero(_lasting(total, young), _lasting(total, by_own_time))
         if old:
-            has_rested = not young and self.moved_at <= until
-            amount = self._confirmed(amount, is_certain=has_rested or all(each.is_late for each in old))
+            amount = self._confirmed(amount, self._waits_needed(amount, old, young, until))
         if total != amount:
             if self.moved_at <= until:  # all wait together, or opposite ones would take turns and never be judged
                 young = [replace(each, seen=max(each.seen, now)) for each in young]
@@ -214,15 +245,20 @@ class Account(Struct, array_like=True):
         at = max(each.at for each in old)
         return Lasting(amount, uncounted, seen, at, all(each.is_late for each in old), is_doubtful)
 
-    def _confirmed(self, amount: int, *, is_certain: bool) -> int:
-        """While a product sells, an order that was read only after it had changed again can feign a difference.
+    def _waits_needed(self, amount: int, old: list[Difference], young: list[Difference], until: float) -> int:
+        """While a product sells, an order that was read only after it had changed again can feign a difference."""
+        if not amount or all(each.is_late for each in old):
+            return 1
+        if amount < 0 and self.hidden_until + SECOND > min(each.seen for each in old):
+            return ESTIMATES_MAX  # or, sooner, a wait without such an order
+        return ESTIMATES if young or self.moved_at > until else 1
 
-        That does not repeat itself, so the part counts that several waits in a row have found.
-        """
+    def _confirmed(self, amount: int, waits: int) -> int:
+        """The part of an amount that this many waits in a row have found."""
         estimates, self.estimates = [*self.estimates, amount], []
-        if is_certain or not amount:
+        if waits == 1:
             return amount
-        if len(estimates) < ESTIMATES:
+        if len(estimates) < waits:
             self.estimates = estimates
             return 0
         return reduce(_towards_zero, estimates)

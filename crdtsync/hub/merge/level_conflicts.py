@@ -18,9 +18,9 @@ KIND = "unexplained"
 Row = dict[str, Any]
 
 
-def new_row(record: Record, flow: Flow, name: str, ours: int, theirs: int, cause: str) -> Row:
-    """An open conflict.  Its first side is the system's, and its second the hub's."""
-    id, now, field = state.digest(state.unique_id())[:12], time.time(), flow.fields[name]
+def new_row(record: Record, flow: Flow, name: str, ours: int, theirs: int, cause: str, id: str = "") -> Row:
+    """An open conflict, by default with a random id.  Its first side is the system's, and its second the hub's."""
+    id, now, field = (id or state.digest(state.unique_id()))[:12], time.time(), flow.fields[name]
     sides = [(flow.system, theirs), (STORE if flow.system == "hub" else "hub", ours)]
     return {
         "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": KIND, "policy": "ledger",

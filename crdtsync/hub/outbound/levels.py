@@ -52,6 +52,8 @@ class LevelWrites:
             if target <= 0 and not any(is_counted(record, each) for each in offer.ledgers):
                 levels[name] = None  # that nobody has counted a location does not show that it is empty
             elif account is not None and link.intent is None:
+                if account.follow_count(target, max(map(record.merged.time_of, offer.ledgers))):
+                    self.accounts.save(work, record)
                 levels[name] = None if target == account.expected else self._level(work, record, link, name, account)
         return levels
 
@@ -95,7 +97,7 @@ def _note_write(account: Account, intent: Intent, result: Result, change: int, f
     the shop with less.
     """
     if result.status == "ok" or result.overtaken:
-        account.expected += change
+        account.expected, account.lacks_count = account.expected + change, False
         if intent.failed:  # a sale may have restored the level that the repeat has compared
             account.add_doubt(change, now)
         if found is not None and found != change and not result.overtaken:  # the system's own form of the level

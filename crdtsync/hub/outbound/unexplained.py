@@ -119,7 +119,10 @@ class Judge:
         if (corrected := lasting.amount - kept) and account.level != target:
             self._log(work, record, name, "correct", corrected, _hint(lasting))
         if kept and outcome == "adjust":
-            row = self._log(work, record, name, "adjust", kept, _hint(lasting))
+            # A standby that has not heard of this verdict repeats it, and must then post the same movement.
+            last = account.verdict.time if account.verdict else 0
+            id = state.digest(self._flow.name, record.key, name, lasting.at, last)
+            row = self._log(work, record, name, "adjust", kept, _hint(lasting), id)
             self._adjust(work, record, name, kept, lasting.at, self._flow.system, row)
         elif kept:
             account.dispute(kept)
@@ -185,12 +188,14 @@ class Judge:
 
     # -- logs
 
-    def _log(self, work: Work, record: Record, name: str, outcome: Outcome, amount: int, hint: str = "") -> Row:
+    def _log(
+        self, work: Work, record: Record, name: str, outcome: Outcome, amount: int, hint: str = "", id: str = ""
+    ) -> Row:
         """Put a difference into the conflict log, or into the queue."""
         system, target = self._flow.system, self._target(work, record, name)
         size = f"{abs(amount):,} {'higher' if amount > 0 else 'lower'}"
         cause = f"The level in {system} is {size} than its orders and the ledger explain. {hint}{CONSEQUENCES[outcome]}"
-        row = level_conflicts.new_row(record, self._flow, name, target, target + amount, cause)
+        row = level_conflicts.new_row(record, self._flow, name, target, target + amount, cause, id)
         if outcome == "conflict":
             record.rows[state.OPEN_CONFLICTS + row["id"]] = row
         else:

@@ -115,6 +115,13 @@ class Accounts:
             return {self.row_key(record): accounts}
         return {}
 
+    def note_empty_line(self, work: Work, record: Record, at: float) -> None:
+        """An order that has changed at this time takes none of the record's stock, but may have until then."""
+        for account in self.of(work, record).values():
+            if account.differences and at > account.hidden_until:
+                account.hidden_until = at
+                self.save(work, record)
+
     def move(self, work: Work, record: Record, target: Record) -> None:
         """The record has got another key."""
         accounts = self.of(work, record)

@@ -25,7 +25,7 @@ class PostedLine(Struct, array_like=True):
     # Only where records have been renamed.
     since: int = 0  # the version with which the last earlier record has left `key`
     named: str = ""  # the key in the document, if that is another
-    location: str = ""  # of a ledger that has any
+    location: str = ""  # empty unless the ledger had locations when the line was first booked
 
     @property
     def was_posted(self) -> bool:

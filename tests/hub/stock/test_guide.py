@@ -70,6 +70,7 @@ def run(hub, woo, text):
     return ready(hub(text, environment=names))
 
 
+@pytest.mark.long
 def test_counts_receipts_sales_and_a_restock_in_the_shop(hub, erp, woo):
     running = run(hub, woo, SIMPLE)
     until(lambda: woo.products()["A"]["stock"] == 50)

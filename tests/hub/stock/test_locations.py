@@ -200,6 +200,36 @@ def test_a_ledger_that_gets_locations_moves_to_the_first(start, shop, counted, a
         world.node.map("item:A").ledger("stock").post("late", -1)
 
 
+def test_a_document_from_before_the_locations_stays_on_the_first(start):
+    world = start('[entities.item.fields]\nstock = "ledger"\n' + ERP)
+    world.erp("items", sku="A", title="Lamp", stock=50)
+    world.erp("receipts", id=100, sku="A", place="b", amount=8)
+    world.restart(FIELDS + WAREHOUSE)
+    world.erp("items", sku="A", title="Lamp", a=40, b=18, c=0)
+    world.sleep(5)
+    for amount, first in ((8, 40), (9, 41), (9, 41)):  # as when the changed flow is read again, or the row is edited
+        world.erp("receipts", id=100, sku="A", place="b", amount=amount)
+        assert levels(world) == [first, 18, 0, first + 18]
+
+
+def test_an_order_at_a_location_that_the_hub_did_not_follow_is_not_booked_once_it_does(start, other):
+    world = start('[entities.item.fields]\nstock = "ledger"\n' + ERP + shop_flows("other"))
+    other.add("A", levels={"1": 10, "3": 9})
+    world.erp("items", sku="A", title="Lamp", stock=10)
+    order = other.sell("A", 2, "3")
+    for event in other.webhooks:  # a connector that follows one location gives the others no units
+        if event.resource == "orders":
+            event.data["lines"][0]["units"] = 0
+    world.channels["other"].webhooks()
+    world.restart(FIELDS + WAREHOUSE + MIRROR)
+    world.erp("items", sku="A", title="Lamp", a=10, b=0, c=7)
+    world.sleep(5)
+    other.orders[order].version, other.orders[order].time = 100, time.time()  # as when it is archived
+    for _ in range(3):
+        world.wait()
+    assert (levels(world), other.level("A", "3"), world.verdicts()) == ([10, 0, 7, 17], 7, [])
+
+
 def test_a_running_hub_undoes_a_transfer_and_a_deletion_and_verifies_what_channels_sell(hub, systems, shop):
     erp, feed = systems["erp"], systems["feed"]
     shop.add("A", 1)

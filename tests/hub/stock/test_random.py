@@ -10,7 +10,7 @@ from crdtsync.hub import state
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.records.posted import Posted
 from tests.hub.helpers import flow, system
-from tests.hub.stock.world import LAG, shop_flows
+from tests.hub.stock.world import ERP, LAG, shop_flows
 
 FILE = (
     '[entities.item.fields]\nstock = {{ merge = "ledger"{locations} }}\n'
@@ -124,7 +124,7 @@ class Day:
         return known - sum(amount for is_own, amount in old if is_own and amount < 0)
 
 
-SEEDS = [*range(9), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(9, 200))]
+SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 200))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -147,3 +147,27 @@ def test_no_shop_is_raised_without_a_cause_and_all_ends_equal(start, shop, other
     world.wait()
     stock = day.stock + sum(amount for *_, amount in day.typed if policy == "adjust")
     assert (shop.level("A") + margin, other.level("A"), world.level(), world.conflicts()) == (stock, stock, stock, [])
+
+
+@pytest.mark.parametrize("seed", [2, 23, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(24, 300))])
+def test_orders_that_are_cancelled_before_they_are_read_cause_no_verdict(start, shop, seed):
+    rng = random.Random(seed)
+    world = start('[entities.item.fields]\nstock = "ledger"\n' + ERP + shop_flows("shop", 'unexplained = "adjust"'))
+    shop.add("A", OPENING)
+    world.erp("items", sku="A", stock=OPENING)
+    world.sync()
+    world.sleep(5)
+    day = Day(world, {"shop": shop}, "adjust", 0, rng)
+    actions = {
+        day.sell: 5,
+        day.cancel: 5,
+        day.webhooks: 3,
+        lambda _: shop.take_webhooks(): 4,
+        lambda _: world.step(): 5,
+        lambda _: world.sleep(rng.choice([0.3, 2, 10, LAG / 2, LAG + 1])): 8,
+    }
+    for _ in range(150):
+        rng.choices(list(actions), list(actions.values()))[0]("shop")
+    for _ in range(5):
+        world.wait()
+    assert (world.verdicts(), shop.level("A"), world.level()) == ([], day.stock, day.stock)

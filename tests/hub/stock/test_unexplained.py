@@ -6,6 +6,7 @@ import pytest
 
 from crdtsync.hub import Result, state
 from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.links.account import ESTIMATES_MAX
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
@@ -194,6 +195,118 @@ def test_a_restock_that_is_counted_too_is_not_added_to_the_count(stocked, shop):
     assert (shop.written, world.level(), world.verdicts()) == ([], 80, [])
 
 
+@pytest.mark.parametrize("policy", POLICIES)
+@pytest.mark.parametrize(("counted", "typed"), [(80, 80), (80, 78), (20, 20)])
+def test_a_count_that_staff_type_into_the_shop_before_the_hub_writes_it_counts_once(
+    stocked, shop, policy, counted, typed
+):
+    world = stocked(policy)
+    world.erp("items", sku="A", stock=counted)
+    world.sleep(5)
+    shop.move("A", typed - 50)
+    world.deliver()
+    world.sync()
+    assert shop.level("A") == counted
+    for _ in range(2):
+        world.wait()
+    assert (shop.level("A"), world.level(), world.conflicts()) == (counted, counted, [])
+
+
+@pytest.mark.parametrize(("is_written", "level"), [(True, 115), (False, 85)])
+def test_what_staff_add_beyond_a_count_is_a_restock(stocked, shop, is_written, level):
+    world = stocked("adjust")
+    world.erp("items", sku="A", stock=80)
+    if is_written:
+        world.sync()
+    world.sleep(5)
+    shop.move("A", 35)
+    world.sync()
+    for _ in range(2):
+        world.wait()
+    assert shop.level("A") == world.level() == level
+
+
+@pytest.mark.parametrize("counted", [80, 20])
+@pytest.mark.parametrize("first", ["products", "orders"])
+def test_a_level_that_was_typed_and_counted_is_left_alone_while_orders_come_and_go(stocked, shop, counted, first):
+    world = stocked("adjust")
+    order = shop.sell("A", 3)
+    world.sync()
+    shop.move("A", counted - 47)
+    world.sleep(2)
+    world.erp("items", sku="A", stock=counted)
+    world.sync()
+    for change in (lambda: shop.sell("A", 2), lambda: shop.cancel(order)):
+        world.sleep(2)
+        change()
+        world.channels["shop"].webhooks(first)
+        world.deliver()
+        world.sync()
+    for _ in range(2):
+        world.wait()
+    assert (shop.written, world.level(), world.verdicts()) == ([], counted + 1, [])
+
+
+def test_a_sale_between_a_count_and_its_write_stays_sold(stocked, shop):
+    world = stocked("adjust")
+    world.erp("items", sku="A", stock=20)
+    world.sleep(5)
+    shop.sell("A", 2)
+    world.deliver()
+    world.sync()
+    world.wait()
+    assert (shop.written, world.level(), world.verdicts()) == ([("A", 48, 18)], 18, [])
+
+
+def replace_a_sale_unseen(world, shop, order):
+    """Just before a poll, an order that the hub has not read is cancelled, and another takes its unit."""
+    world.sleep(LAG + 1)
+    shop.cancel(order)
+    order = shop.sell("A", 1)
+    world.step()
+    return order
+
+
+@pytest.mark.parametrize("policy", POLICIES)
+def test_a_sale_that_replaces_a_cancelled_one_during_the_wait_is_not_undone(stocked, shop, policy):
+    world = stocked(policy)
+    order = shop.sell("A", 1)
+    world.step()
+    for _ in range(ESTIMATES_MAX - 1):
+        order = replace_a_sale_unseen(world, shop, order)
+    world.wait()
+    assert (shop.written, world.level(), world.verdicts(), world.conflicts()) == ([], 49, [], [])
+
+
+@pytest.mark.parametrize("policy", POLICIES)
+def test_a_difference_that_every_wait_feigns_is_logged_and_taken_back(stocked, shop, caplog, policy):
+    """The hub cannot tell this from a unit that staff have written off."""
+    world = stocked(policy)
+    order = shop.sell("A", 1)
+    world.step()
+    for _ in range(ESTIMATES_MAX):
+        order = replace_a_sale_unseen(world, shop, order)
+    assert "1 lower than its orders and the ledger explain" in caplog.text
+    for _ in range(2):
+        world.wait()
+    assert (shop.level("A"), world.level(), world.conflicts()) == (49, 49, [])
+
+
+def test_two_hubs_that_judge_the_same_difference_book_it_once(stocked, shop):
+    """As when a hub dies before its verdict has reached the standby, and comes back later."""
+    world = stocked("adjust")
+    shop.move("A", 30)
+    world.sync()
+    accounts = list(world.store.rows.items(prefix := "~hub/e/item/a/"))
+    world.wait()
+    for key, row in accounts:
+        world.store.rows.put(prefix + key, row)
+    world.restart()
+    for _ in range(2):
+        world.wait()
+    assert shop.level("A") == world.level() == 80
+
+
 def test_an_order_that_took_no_stock_is_corrected(stocked, shop):
     world = stocked()
     shop.sell("A", 5)
@@ -345,3 +458,34 @@ def test_a_running_hub_waits_and_asks_and_reconcile_leaves_the_level_alone(hub, 
     until(lambda: running.node.get("item:A")["stock"] == 85)
     systems["erp"].put("1", "items", sku="A", stock=10, counted=time.time())
     until(lambda: shop.level("A") == 10)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("policy", ["adjust", "conflict"])
+def test_a_standby_takes_over_a_wait_and_its_verdict_counts_once(crdtsync_cluster, hub, systems, policy):
+    cluster, shop = crdtsync_cluster(2), systems.setdefault("shop", Shop(lag=3600))
+    shop.add("A", 50)
+    systems["erp"].put("1", "items", sku="A", stock=50)
+    nodes = f"nodes = {[node.name for node in cluster]}\nquorum = false\n"
+    text = '[hub]\nfailover_after = "1s"\n' + file(policy).replace("\ntype = ", f"\n{nodes}type = ")
+    first, second = (hub(text, node=node) for node in cluster)
+    until(lambda: len(first.roles) == 2 and first.pipeline.merging)
+    ready(first)
+    store = second.pipeline.state
+    shop.move("A", 30)
+    shop.sell("A", 2)
+    Reconciler(first.pipeline.state, first.config).with_store("shop", fix=True)  # which shows the hub the level
+    until(lambda: second.node.get("item:A") and "+28 waits" in why(store, "A")["fields"][0]["note"])
+
+    shop.lag = 0.1
+    first.stop()
+    if policy == "conflict":
+        until(lambda: rows(second, state.OPEN_CONFLICTS))
+        actions.resolve(store, rows(second, state.OPEN_CONFLICTS)[0]["id"], side="shop", by="ada", reason="a delivery")
+    until(lambda: first.node.get("item:A")["stock"] == 78)
+
+    third = hub(text, node=first.node)
+    until(lambda: len(third.roles) == 2 and third.pipeline.merging)
+    systems["erp"].put("2", "receipts", sku="A", amount=5)
+    until(lambda: shop.written)
+    assert (shop.written, len(rows(third, state.CLOSED_CONFLICTS))) == ([("A", 78, 83)], 1)
