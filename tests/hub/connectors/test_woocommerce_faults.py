@@ -179,10 +179,6 @@ def test_an_edit_of_an_order_that_keeps_its_date(world, shop):
     shop.add_product("TEA", "Tea", "1", 50)
     shop.add_product("MUG", "Mug", "1", 50)
     order = shop.sell({"TEA": 5, "MUG": 1}, status="on-hold")
-    # so that the level is plainly from after the order
-    world.tick()
-    shop.edit("TEA", price="2")
-    shop.edit("MUG", price="2")
     world.start(overlap=1)  # the backfill reads the order, and no poll reaches back to it
     shop.edit_order(order, {"TEA": 7}, keep_total=True)
     until(lambda: world.record("TEA")["stock"] == 43)

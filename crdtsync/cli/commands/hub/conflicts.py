@@ -142,4 +142,6 @@ def _outcome(row: Row) -> str:
         return safe(f"Resolved {row['id']} for {row['flow']}: {row['value']}")
     if row["kind"] == "creation":
         return safe(f"Resolved {row['id']} for {row['entity']}:{row['key']}. {row['value']}")
+    if row["kind"] == "unexplained":
+        return safe(f"Resolved {row['id']}. For the present level, see: crdtsync hub why {row['entity']}:{row['key']}")
     return safe(f"Resolved {row['id']}: {row['field']} of {row['entity']}:{row['key']} is {as_json(row['value'])}.")
