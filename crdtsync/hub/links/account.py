@@ -182,25 +182,26 @@ class Account(Struct, array_like=True):
         return change if change <= 0 else max(change - not_taken, 0)
 
     def follow_count(self, target: int, counted_at: float) -> bool:
-        """Take the time of the ledger's latest count.  Returns whether the account has changed.
-
-        While the shop lacks a count, staff may type it in.  So the count also supersedes later differences, as far as
-        they bring the level nearer to it.
-        """
-        if counted_at <= self.counted_at and not self.lacks_count:
+        """Take the time of the ledger's latest count.  Returns whether the account has changed."""
+        if counted_at <= self.counted_at and not (self.lacks_count and target == self.expected):
             return False
-        before = (self.counted_at, self.lacks_count, self.differences)
         self.counted_at, self.lacks_count = max(self.counted_at, counted_at), target != self.expected
-        due = target - self.expected
+        return True
+
+    def supersede_typed_count(self, target: int, counted: int) -> bool:
+        """While the shop lacks a count, staff may type it in.  Returns whether the account has changed.
+
+        So the count also supersedes later differences, as far as they bring the level nearer to `counted`.
+        """
+        due = _towards_zero(target - self.expected, counted - self.expected)
         room = _towards_zero(due, due - sum(each.amount for each in self.differences if each.at <= self.counted_at))
-        differences = []
-        for each in self.differences:
+        before, self.differences = self.differences, []
+        for each in before:
             typed = 0 if each.is_order or each.at <= self.counted_at else _towards_zero(each.amount, room)
             room -= typed
             parts = replace(each, amount=typed, at=self.counted_at - SECOND), replace(each, amount=each.amount - typed)
-            differences += [part for part in parts if part.amount]
-        self.differences = differences
-        return before != (self.counted_at, self.lacks_count, differences)
+            self.differences += [part for part in parts if part.amount]
+        return self.differences != before
 
     def add_doubt(self, amount: int, now: float) -> None:
         """The shop may differ by this amount through the hub's own doing.  That is never booked as an adjustment."""

@@ -12,7 +12,7 @@ from crdtsync.hub.links.edit import Snapshot
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.accounts import Accounts, ByField, basis_of
-from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_of
+from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at_count, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 
@@ -52,10 +52,18 @@ class LevelWrites:
             if target <= 0 and not any(is_counted(record, each) for each in offer.ledgers):
                 levels[name] = None  # that nobody has counted a location does not show that it is empty
             elif account is not None and link.intent is None:
-                if account.follow_count(target, max(map(record.merged.time_of, offer.ledgers))):
-                    self.accounts.save(work, record)
+                self._follow_count(work, record, name, account, target)
                 levels[name] = None if target == account.expected else self._level(work, record, link, name, account)
         return levels
+
+    def _follow_count(self, work: Work, record: Record, name: str, account: Account, target: int) -> None:
+        offer = self._route.offers[name]
+        has_changed = account.follow_count(target, max(map(record.merged.time_of, offer.ledgers)))
+        if account.lacks_count and account.differences:
+            counted = offer.level(level_at_count(work, record, offer.ledgers))
+            has_changed |= account.supersede_typed_count(target, counted)
+        if has_changed:
+            self.accounts.save(work, record)
 
     def has_lapsed(self, work: Work, record: Record, name: str, account: Account) -> bool:
         """Whether a disputed difference has gone, or a count has superseded it."""

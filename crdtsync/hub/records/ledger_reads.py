@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -19,6 +19,14 @@ def counted_at(work: Work, record: Record, names: Iterable[str]) -> float:
     """The time of the latest count in any of these ledgers, or 0."""
     stored = work.state.bucket.map(record.name)
     return max((at.timestamp() for name in names if (at := stored.ledger(name).counted_at)), default=0)
+
+
+def level_at_count(work: Work, record: Record, names: Sequence[str]) -> int:
+    """The sum of these ledgers at the latest count in any of them.  It reads all their entries."""
+    stored, since = work.state.bucket.map(record.name), counted_at(work, record, names)
+    entries = (entry for name in names for entry in stored.ledger(name).entries)
+    later = sum(entry["amount"] for entry in entries if "id" in entry and entry["at"].timestamp() > since)
+    return sum(level_of(work, record, name) for name in names) - later
 
 
 def is_counted(record: Record, name: str) -> bool:

@@ -247,6 +247,17 @@ def test_a_level_that_was_typed_and_counted_is_left_alone_while_orders_come_and_
     assert (shop.written, world.level(), world.verdicts()) == ([], counted + 1, [])
 
 
+def test_a_count_does_not_take_a_restock_for_a_later_receipt(stocked, shop):
+    world = stocked("adjust")
+    world.erp("items", sku="A", stock=52)
+    world.sleep(5)
+    world.erp("receipts", sku="A", amount=5)
+    shop.move("A", 32)
+    world.sync()
+    world.wait()
+    assert shop.level("A") == world.level() == 87
+
+
 def test_a_sale_between_a_count_and_its_write_stays_sold(stocked, shop):
     world = stocked("adjust")
     world.erp("items", sku="A", stock=20)
