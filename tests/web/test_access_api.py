@@ -29,6 +29,7 @@ BODIES = {
     "apply_operation": {"op": "flag.enable"},
     "apply_batch": {"operations": [{"op": "flag.enable", "key": "x"}]},
     "run_query": {"query": "select 1"},
+    "hub_edit": {"fields": {"x": "1"}},
 }
 QUERIES = {
     "list_elements": {"type": "orset"},

@@ -199,3 +199,30 @@ def test_a_node_that_runs_no_hub_resolves_a_conflict(tmp_path):
         until(lambda: api.get(path).status_code == 200)
         assert ok(api.post(f"{path}/resolve?wait=30", json={"side": "erp", "reason": "Right"}))["status"] == "resolved"
         until(lambda: world.systems["shop"].get("B", "price") == 99)
+
+
+def test_an_edit_is_typed_checked_and_audited(api, world):
+    world.systems["crm"].put("c", email="ann@example.com", age=30)
+    bucket = world.node.bucket("shop")
+    until(lambda: bucket.get("customer:c"))
+    assert items(api, "entities")[1]["fields"][0]["locked"] == "personal data"
+
+    def edit(record, **fields):
+        return api.patch(f"hub/records/{record}", json={"fields": fields})
+
+    for response, status, text in [
+        (edit("product:A", title="Pot", price="cheap"), 409, "not a number"),
+        (edit("product:A", colour="red"), 409, "has no field"),
+        (edit("product:A", title="pii:1:x"), 409, "encrypted"),
+        (edit("customer:c", email="bo@example.com"), 409, "personal data"),
+        (edit("product:gone", title="Pot"), 404, "no record"),
+        (edit("nothing", title="Pot"), 404, "no entity"),
+    ]:
+        assert (response.status_code, text in response.text) == (status, True), response.text
+    assert (bucket.get("product:A")["title"], bucket.get("product:gone")) == ("Kettle", None)
+    api.headers["Authorization"] = f"Bearer {token_for(world.node, 'olga', 'hub-operator')}"
+    assert edit("customer:c", age="31").status_code == 403
+    api.headers["Authorization"] = f"Bearer {token_for(world.node, 'will', 'writer', 'auditor')}"
+    assert edit("customer:c", age="31").status_code == 204
+    until(lambda: world.systems["crm"].get("c", "age") == 31)
+    assert [row["target"] for row in ok(api.get("audit"))["records"] if row["action"] == "hub.edit"] == ["customer:c"]

@@ -6,7 +6,7 @@ from functools import cache
 from typing import Any
 
 from crdtsync.web import openapi
-from crdtsync.web.api import access, changes, cluster, hub, hub_history, reads, sql, writes
+from crdtsync.web.api import access, changes, cluster, hub, hub_history, hub_records, reads, sql, writes
 from crdtsync.web.context import Call
 from crdtsync.web.routing import PUBLIC, Routes
 
@@ -34,4 +34,5 @@ ROUTES = (
     *access.routes,
     *hub.routes,
     *hub_history.routes,
+    *hub_records.routes,
 )

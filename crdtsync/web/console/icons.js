@@ -5,6 +5,8 @@ import { h } from "./dom.js";
 const CIRCLE = "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18z";
 const PATHS = {
   overview: "M3 12h4l3-8 4 16 3-8h4",
+  records: "M4 5h16v14H4zM4 10h16M4 14.5h16M10 5v14",
+  sql: "M5 7l5 5-5 5M12 18h7",
   conflicts: "M12 21v-8M12 13 5 5M12 13l7-8M4 10V4h6M20 10V4h-6",
   letters: "M3 13h5l2 3h4l2-3h5M3 13l3-8h12l3 8v6H3z",
   events: "M13 3 5 14h6l-1 7 8-11h-6z",

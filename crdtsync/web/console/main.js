@@ -11,7 +11,9 @@ import { letters } from "./pages/letters.js";
 import { login } from "./pages/login.js";
 import { members } from "./pages/members.js";
 import { overview } from "./pages/overview.js";
+import { records } from "./pages/records.js";
 import { report } from "./pages/report.js";
+import { sql } from "./pages/sql.js";
 import { current } from "./router.js";
 import { sidebar } from "./sidebar.js";
 import { restoreTheme } from "./theme.js";
@@ -19,6 +21,8 @@ import { restoreTheme } from "./theme.js";
 // `needs` is the permission, `every` the seconds between refreshes, and `queue` the hub's count for the sidebar.
 const PAGES = {
   overview: { title: "Overview", symbol: "overview", show: overview, needs: "cluster.view", every: 2 },
+  records: { title: "Records", symbol: "records", show: records, needs: "hub.view", hub: true },
+  sql: { title: "SQL", symbol: "sql", show: sql },
   conflicts: { title: "Conflicts", symbol: "conflicts", show: conflicts, needs: "hub.view", every: 3, hub: true, queue: "open_conflicts" },
   "dead-letters": { title: "Dead letters", symbol: "letters", show: letters, needs: "hub.view", every: 3, hub: true, queue: "dead_letters" },
   events: { title: "Events", symbol: "events", show: events, needs: "hub.view", hub: true },

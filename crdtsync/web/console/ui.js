@@ -45,11 +45,14 @@ export function tile(label, value, detail, { tone, chart } = {}) {
   return h("div.tile", { class: tone }, h("span.label", label), h("strong", value), h("span.muted", detail), chart);
 }
 
-/** Each column is [title, row => cell, class]. `key` identifies a row over refreshes. */
+/**
+ * Each column is [title, row => cell, class, header]. The header is optional, and replaces the title above the column.
+ * `key` identifies a row over refreshes. On a phone each row is a block, with the title beside each cell.
+ */
 export function table(columns, rows, key) {
-  const head = columns.map(([title, , kind]) => h("th", { scope: "col", class: kind }, title));
+  const head = columns.map(([title, , kind, header]) => h("th", { scope: "col", class: kind }, header ?? title));
   const line = (row) =>
-    h("tr", { "data-key": key?.(row) }, columns.map(([, cell, kind]) => h("td", { class: kind }, cell(row))));
+    h("tr", { "data-key": key?.(row) }, columns.map(([title, cell, kind]) => h("td", { class: kind, "data-label": title }, cell(row))));
   return h("div.scroll", h("table", h("thead", h("tr", head)), h("tbody", rows.map(line))));
 }
 
@@ -93,10 +96,14 @@ export function field(name, label, attributes = {}) {
     h("input", { name, value: current().query[name], autocomplete: "off", spellcheck: "false", ...attributes }));
 }
 
-export function select(name, label, choices, chosen = current().query[name]) {
+export function dropdown(name, label, choices, chosen, attributes = {}) {
   const options = choices.map((choice) => h("option", { value: choice, selected: choice === chosen }, choice || "any"));
-  return h("label.field.short", h("span.label", label),
-    h("select", { name, onchange: (event) => event.target.form.requestSubmit() }, options));
+  return h("label.field.short", h("span.label", label), h("select", { name, ...attributes }, options));
+}
+
+/** A dropdown that submits its form. */
+export function select(name, label, choices, chosen = current().query[name]) {
+  return dropdown(name, label, choices, chosen, { onchange: (event) => event.target.form.requestSubmit() });
 }
 
 /** A form whose fields become query parameters. */
@@ -153,6 +160,34 @@ export function confirm(title, text, verb, details) {
     dialog.remove();
     resolve(dialog.returnValue === "yes");
   }));
+}
+
+/**
+ * A dialog with a form. `submit` gets the form's values. If it fails, the dialog stays open and shows why.
+ * Resolves once the dialog has closed.
+ */
+export function ask(title, text, verb, inputs, submit) {
+  const failure = h("div", { role: "alert" }), button = h("button.primary", verb);
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    button.disabled = true;
+    try {
+      await submit(Object.fromEntries(new FormData(event.target)));
+      dialog.close();
+    } catch (error) {
+      const message = `${error.message} ${error.hint ?? ""}`;
+      if (dialog.open) failure.replaceChildren(notice("bad", message));
+      else toast("bad", message);
+    } finally {
+      button.disabled = false;
+    }
+  };
+  const dialog = h("dialog.form", { "aria-label": title }, h("h2", title), h("p.muted", text),
+    h("form", { onsubmit }, inputs, failure,
+      h("div.tools", h("button", { type: "button", onclick: () => dialog.close() }, "Cancel"), button)));
+  document.body.append(dialog);
+  dialog.showModal();
+  return new Promise((resolve) => dialog.addEventListener("close", () => resolve(dialog.remove())));
 }
 
 export function brand() {

@@ -7,7 +7,6 @@ from decimal import Decimal
 
 import pytest
 
-import crdtsync
 from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
 from crdtsync.hub.logs import verifications
@@ -15,82 +14,8 @@ from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import views
 from crdtsync.testing import Cluster
 from crdtsync.web.server import serve_http
-from tests.hub.servers import absent, program
-from tests.web.hub_world import first, hub_world, token_for, until
-
-FLAGS = [
-    "--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-component-update", "--disable-sync",
-    "--no-first-run", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-]  # fmt: skip
-HOSTILE = "<img src=x onerror=alert(1)></td>\"'#?/%2F&<script>alert(2)</script>"
-
-
-@pytest.fixture(scope="module")
-def browser():
-    chromium = program("chromium", advice="apt-get install chromium")
-    try:
-        from playwright.sync_api import sync_playwright
-    except ModuleNotFoundError:
-        absent("playwright is not installed (pip install playwright)")
-    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium, args=FLAGS) as browser:
-        yield browser
-
-
-@pytest.fixture(scope="module")
-def world(tmp_path_factory):
-    with crdtsync.open(None, name="berlin") as node, hub_world(node, tmp_path_factory.mktemp("hub")) as world:
-        yield world
-
-
-@pytest.fixture(scope="module")
-def url(world):
-    with serve_http(world.node, "127.0.0.1:0", hub=world.hub) as server:
-        yield server.url
-
-
-class Tab:
-    """A browser tab that collects errors: exceptions, failed requests, violations of the CSP, and alerts."""
-
-    def __init__(self, page):
-        self.page, self.errors = page, []
-        page.set_default_timeout(60_000)
-        page.on("console", lambda message: message.type == "error" and self.errors.append(message.text))
-        page.on("pageerror", lambda error: self.errors.append(str(error)))
-        page.on("dialog", lambda dialog: (self.errors.append(dialog.message), dialog.dismiss()))
-
-    def see(self, *texts, within="main"):
-        for text in texts:
-            self.page.locator(within).filter(has_text=text).first.wait_for()
-
-    def click(self, name, role="link", within="body"):
-        self.page.locator(within).get_by_role(role, name=name).first.click()
-
-    def log_in(self, url, token):
-        self.page.goto(url)
-        self.page.get_by_label("Access token").wait_for()
-        self.page.keyboard.insert_text(token)
-        self.page.keyboard.press("Enter")
-        self.see("Logged in as", within="#sidebar")
-
-    def tab_to(self, selector):
-        for _ in range(40):
-            self.page.keyboard.press("Tab")
-            if self.page.locator(f"{selector}:focus-visible").count():
-                return
-        raise AssertionError(f"the Tab key does not reach {selector}")
-
-    def expect_errors(self, status):
-        assert self.errors and all(str(status) in error for error in self.errors), self.errors
-        self.errors.clear()
-
-
-@pytest.fixture
-def tab(browser, world, url):
-    guard_of(world.node).registry.set_enabled(False)
-    with browser.new_context(reduced_motion="reduce") as context:
-        tab = Tab(context.new_page())
-        yield tab
-        assert not tab.errors
+from tests.web.console.tab import HOSTILE
+from tests.web.hub_world import first, token_for, until
 
 
 def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
@@ -106,6 +31,8 @@ def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
         f"dead-letters/{letter['id']}": ('"price": "n/a"',),
         f"events?correlation={conflict['correlation']}": ("product:B",),
         "events?correlation=none": ("No event matches",),
+        "records": ("Kettle", "10.00"),
+        "sql?query=select * from product": ("Kettle", "10.00"),
         "keys": ("product:A", "Kettle"),
         "keys/product:B": ("rank: erp > shop", "waits", "Resolve it"),
         "members": ("berlin", "Garbage collection", "shop"),
@@ -116,6 +43,7 @@ def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
         tab.page.goto(f"{url}/#/{place}")
         tab.see(*texts)
         assert tab.page.locator("html").evaluate("page => page.scrollWidth") <= 390, place
+        assert not tab.cut_off(), place
     tab.page.goto(f"{url}/#/conflicts/none")
     tab.see("There is no conflict")
     tab.expect_errors(404)
@@ -225,7 +153,7 @@ def test_a_reader_sees_only_their_keys_and_is_told_why(tab, world, url):
     tab.see("Kettle")
     world.systems["erp"].put("A", name="Red kettle")
     tab.see("Red kettle")
-    assert tab.page.locator("#sidebar nav a").all_inner_texts() == ["Keys"]
+    assert tab.page.locator("#sidebar nav a").all_inner_texts() == ["SQL", "Keys"]
     tab.page.goto(f"{url}/#/members")
     tab.see("alice lacks the permission cluster.view")
     tab.page.goto(f"{url}/#/keys/salary:dana")

@@ -16,10 +16,16 @@ const TAGS = ["$decimal", "$datetime", "$date", "$time", "$uuid", "$set"];
 const INTERNAL = "~";
 const SEALED = "pii:1:"; // how the hub's encrypted personal data starts
 
-export async function keys({ id, query, hub, may }) {
+/** The buckets that the user can choose from, and the one to show. */
+export async function bucketChoice(query, hub) {
   const { buckets } = await get("buckets");
   const names = buckets.filter((name) => !name.startsWith(INTERNAL));
   const bucket = query.bucket || hub?.bucket || (names.includes("default") ? "default" : names[0]) || "default";
+  return { bucket, names: [...new Set([...names, bucket])] };
+}
+
+export async function keys({ id, query, hub, may }) {
+  const { bucket, names } = await bucketChoice(query, hub);
   return id ? detail(id, { ...query, bucket }, hub?.bucket === bucket, may("hub.operate")) : list(query, bucket, names);
 }
 
@@ -35,7 +41,7 @@ async function list({ prefix = "", cursor }, bucket, names) {
   const nothing = prefix ? empty("search", "No key starts with this prefix") : empty("keys", "This bucket has no keys");
   return [
     heading("Keys", "The data on this node, updated live."),
-    filters(field("prefix", "Key prefix"), select("bucket", "Bucket", [...new Set([...names, bucket])], bucket)),
+    filters(field("prefix", "Key prefix"), select("bucket", "Bucket", names, bucket)),
     card("", rows.length ? table(columns, rows, (row) => `${row.type}/${row.key}`) : nothing),
     hidden && h("p.muted", "The hub's own keys, which start with ~hub/, are not listed. Search by prefix for them, or for keys that sort after them."),
     pager(hidden ? null : found.cursor),

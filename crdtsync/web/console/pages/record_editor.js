@@ -1,0 +1,42 @@
+// The dialog in which a person edits one record of the hub.
+
+import { request } from "../api.js";
+import { h } from "../dom.js";
+import { isNested, quoted, runQuery, textOf } from "../results.js";
+import { ask, toast } from "../ui.js";
+import { KEY } from "./record_query.js";
+
+/** An entity's columns: the key, the fields that the hub file lists, and then the others. */
+export function columnsOf(entity, found) {
+  return [...new Set([KEY, ...entity.fields.map((field) => field.name), ...found])];
+}
+
+/** Sends only the fields that the person has changed. Resolves to whether there were any. */
+export async function editRecord(entity, key, bucket) {
+  const record = `${entity.name}:${key}`;
+  const { columns, rows: [row] } = await runQuery(`select * from ${quoted(entity.name)} where ${KEY} = ?`, [key], bucket);
+  if (!row) throw new Error(`There is no record ${record}. It may have been deleted or renamed.`);
+  const inputs = columnsOf(entity, columns).filter((name) => name !== KEY).map((name) =>
+    input(name, entity.fields.find((field) => field.name === name), Object.hasOwn(row, name) ? row[name] : null));
+  let saved = false;
+  const save = async () => {
+    const changed = inputs.filter(({ element, before }) => element.value !== before);
+    if (!changed.length) return;
+    const fields = Object.fromEntries(changed.map(({ name, element }) => [name, element.value || null]));
+    await request("PATCH", `hub/records/${encodeURIComponent(record)}`, { fields }, { bucket });
+    toast("good", `Saved ${record}.`);
+    saved = true;
+  };
+  const rule = "The hub merges your edit by each field's policy, and sends the result to the systems.";
+  await ask(`Edit ${record}`, rule, "Save", inputs.map(({ label }) => label), save);
+  return saved;
+}
+
+function input(name, field, content) {
+  const text = field?.pii && content != null ? "***" : textOf(content);
+  const locked = field?.locked || (isNested(content) && "a list or an object");
+  const attributes = { disabled: Boolean(locked), autocomplete: "off" };
+  const element = /[\r\n]/.test(text) ? h("textarea", { ...attributes, rows: 4 }, text) : h("input", { ...attributes, value: text });
+  const note = locked || [field?.type, field?.merge !== "lww" && field?.merge].filter(Boolean).join(", ");
+  return { name, element, before: element.value, label: h("label.field", h("span.label", name, note && ` (${note})`), element) };
+}
