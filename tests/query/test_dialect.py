@@ -157,7 +157,9 @@ def test_parameters_are_bound_and_never_read_as_sql(shop: crdtsync.Node) -> None
 
 
 @pytest.mark.parametrize(
-    "given", ["abc", None, [1, 2], [], {"a": 1}, [object()], [float("nan")], ["\ud800"]], ids=ascii
+    "given",
+    ["abc", None, [1, 2], [], {"a": 1}, [object()], [float("nan")], ["\ud800"]],
+    ids=lambda given: type(given).__name__,
 )
 def test_parameters_that_do_not_fit_are_refused(node: crdtsync.Node, given: Any) -> None:
     with pytest.raises(QueryError):
