@@ -64,7 +64,12 @@ def replay(store: State, ids: Iterable[str], *, wait: float = 10) -> list[Row]:
     The status is `replayed`, `failed` (it is a dead letter again), `queued` (the hub has not got to it yet) or
     `skipped` (it cannot be replayed, and stays).
     """
-    hub, rows = describe(store), [stored_letter(store, id) for id in dict.fromkeys(ids)]
+    return replay_stored(store, [stored_letter(store, id) for id in dict.fromkeys(ids)], wait=wait)
+
+
+def replay_stored(store: State, rows: list[Row], *, wait: float) -> list[Row]:
+    """Like `replay`, for letters in their stored form."""
+    hub = describe(store)
     queued = {row["id"]: requeue(store, row) for row in rows if not _obstacle(store, hub, row)}
     until, busy = state.unique_id(), set(queued.values())
     store.node.sync()
