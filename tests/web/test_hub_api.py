@@ -1,11 +1,15 @@
 """The hub's routes of the JSON API."""
 
+import json
 import subprocess
 import sys
+from datetime import date
 from decimal import Decimal
 
 import pytest
 
+from crdtsync.access import guard_of
+from crdtsync.access.policy import Rule
 from crdtsync.hub.operations import views
 from crdtsync.testing import Cluster
 from tests.web.hub_world import first, hub_world, token_for, until
@@ -57,8 +61,11 @@ def test_the_views(world, api):
     assert ok(api.get("hub"))["hubs"] == [{"bucket": "shop", "open_conflicts": 1, "dead_letters": 1}]
     assert ok(api.get("hub/status"))["conflicts_by_entity"] == {"product": 1, "customer": 0}
     assert ("cache.product", "out") in [(row["name"], row["direction"]) for row in items(api, "flows")]
+    conflict["record_name"] = "Kettle"
     assert items(api, "conflicts", status="open") == [conflict] == [ok(api.get(f"hub/conflicts/{conflict['id']}"))]
-    assert items(api, "dead-letters", kind="event") == [letter] == [ok(api.get(f"hub/dead-letters/{letter['id']}"))]
+    letter["record_name"] = ""
+    assert items(api, "dead-letters", kind="event") == [letter]
+    assert ok(api.get(f"hub/dead-letters/{letter['id']}")) == letter | {"uncorrectable": ""}
     assert not items(api, "dead-letters", kind="delivery") + items(api, "conflicts", since="2999-01-01T00:00:00Z")
     assert {row["system"] for row in items(api, "sync-state", key="A")} == {"erp", "shop", "cache"}
     assert ok(api.get("hub/why/product:B%2F1%20%3F"))["fields"][1]["conflict"] == conflict["id"]
@@ -226,3 +233,46 @@ def test_an_edit_is_typed_checked_and_audited(api, world):
     assert edit("customer:c", age="31").status_code == 204
     until(lambda: world.systems["crm"].get("c", "age") == 31)
     assert [row["target"] for row in ok(api.get("audit"))["records"] if row["action"] == "hub.edit"] == ["customer:c"]
+
+
+def test_queues_name_a_record_only_for_its_readers(api, world):
+    world.conflict("B", name="Glazed donuts")
+    assert [row["record_name"] for row in items(api, "conflicts", search="DONUTS b", field="price")] == [
+        "Glazed donuts"
+    ]
+    assert items(api, "conflicts", field="title") == items(api, "conflicts", kind="manual") == []
+    guard_of(world.node).registry.allow("queues", [Rule("hub.view", "", "")])
+    api.headers["Authorization"] = f"Bearer {token_for(world.node, 'quinn', 'queues')}"
+    assert [row["record_name"] for row in items(api, "conflicts", status="open")] == [""]
+    assert items(api, "conflicts", search="donuts") == []
+
+
+def test_a_correction_keeps_types_and_loses_no_letter(api, world):
+    world.systems["erp"].put("Q", name=date(2026, 3, 1), price="n/a", weight=Decimal("1.50"))
+    letter = first(lambda: views.dead_letters(world.store, key="Q"))
+
+    def correct(id, payload):
+        return api.post(f"hub/dead-letters/{id}/correct", json={"payload": payload})
+
+    for payload in ("{", "[]", '{"a":' * 100 + "1" + "}" * 100):
+        assert correct(letter["id"], payload).status_code == 409
+    assert items(api, "dead-letters")[0]["payload"] == letter["payload"]
+    failed = ok(correct(letter["id"], json.dumps(letter["payload"] | {"price": "cheap"})))
+    assert (failed["status"], [row["id"] for row in items(api, "dead-letters")]) == ("failed", [failed["id"]])
+    assert ok(correct(failed["id"], json.dumps(letter["payload"] | {"price": 7})))["status"] == "replayed"
+    until(lambda: world.systems["shop"].get("Q"))
+    expected = {"title": date(2026, 3, 1), "price": Decimal(7), "weight": Decimal("1.50")}
+    assert (world.node.bucket("shop").get("product:Q"), items(api, "dead-letters")) == (expected, [])
+    world.systems["forms"].put("c", email="ann@example.com", age="old")
+    personal = first(lambda: views.dead_letters(world.store, key="c"))["id"]
+    shown = api.get(f"hub/dead-letters/{personal}")
+    assert "personal data" in ok(shown)["uncorrectable"] and "ann@" not in shown.text
+    assert correct(personal, '{"id": "c", "age": 3}').status_code == 409
+
+
+def test_a_check_needs_a_known_system_and_the_node_that_runs_the_hub(api, world):
+    assert [row["level"] for row in ok(api.post("hub/systems/erp/check"))["items"]] == ["ok"]
+    assert api.post("hub/systems/nothing/check").status_code == 404
+    with served(world.node) as other:
+        assert len(items(other, "systems")) == 5
+        assert "crdtsync hub check" in other.post("hub/systems/erp/check").json()["error"]["hint"]

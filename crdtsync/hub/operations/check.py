@@ -35,14 +35,19 @@ def check(
             yield _finding("error", match[1] if match else str(path), "", match[2] if match else line)
         return
     yield from _file(config)
-    for name, system in config.systems.items():
-        problems = _system(config, name, connect)
-        for problem in problems:
-            where = config.where(*keys_of(config, name, problem))
-            yield _finding("warning" if problem.warning else "error", where, name, config.redact(problem.message))
-        if all(problem.warning for problem in problems):
-            outcome = "passed its checks" if connect else "has valid settings; no connection was made"
-            yield _finding("ok", config.where("systems", name), name, f"{system.type} {outcome}.")
+    for name in config.systems:
+        yield from check_system(config, name, connect=connect)
+
+
+def check_system(config: HubConfig, name: str, *, connect: bool = True) -> Iterator[Row]:
+    """The findings of `check` for one system of a valid file."""
+    problems = _system(config, name, connect)
+    for problem in problems:
+        where = config.where(*keys_of(config, name, problem))
+        yield _finding("warning" if problem.warning else "error", where, name, config.redact(problem.message))
+    if all(problem.warning for problem in problems):
+        outcome = "passed its checks" if connect else "has valid settings; no connection was made"
+        yield _finding("ok", config.where("systems", name), name, f"{config.systems[name].type} {outcome}.")
 
 
 def _finding(level: str, where: str, system: str, message: str) -> Row:

@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 from crdtsync.hub.mapping.values import TYPES, converter
-from crdtsync.hub.operations.description import describe
+from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import is_key
 from crdtsync.hub.pieces import Reference
@@ -17,6 +17,8 @@ from crdtsync.hub.spec import Field
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
+NAME_FIELDS = ("title", "name", "displayname", "fullname", "label", "subject", "number", "reference")
+NAME_CHARACTERS = 200
 TYPE_OF_VALUE = {
     str: "string",
     int: "integer",
@@ -51,6 +53,25 @@ def _locked(field: Field) -> str:
 def _values(store: State, entity: str, key: str) -> Row | None:
     found = store.bucket.get(f"{entity}:{key}") if is_key(key) else None
     return found if isinstance(found, dict) else None
+
+
+def name_of(store: State, hub: Description, entity: str, key: str) -> str:
+    """What people call a record: the first of NAME_FIELDS that it has, or else a field such as `product_name`.
+
+    Case and underscores do not count.  Personal data is never a name.  It is "" if there is none.
+    """
+    texts = {
+        name.replace("_", "").lower(): value
+        for name, value in (_values(store, entity, key) or {}).items()
+        if _is_plain_text(value) and not hub.field(entity, name).pii
+    }
+    own = entity.replace("_", "").lower()
+    names = (*NAME_FIELDS, f"{own}name", f"{own}title")
+    return next((texts[name][:NAME_CHARACTERS] for name in names if name in texts), "")
+
+
+def _is_plain_text(value: Any) -> bool:
+    return isinstance(value, str) and bool(value.strip()) and not is_sealed(value) and not Reference.parse(value)
 
 
 def edit(store: State, entity: str, key: str, texts: Mapping[str, str | None]) -> None:

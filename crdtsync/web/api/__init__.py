@@ -6,7 +6,7 @@ from functools import cache
 from typing import Any
 
 from crdtsync.web import openapi
-from crdtsync.web.api import access, changes, cluster, hub, hub_history, hub_records, reads, sql, writes
+from crdtsync.web.api import access, changes, cluster, hub, hub_history, hub_records, hub_systems, reads, sql, writes
 from crdtsync.web.context import Call
 from crdtsync.web.routing import PUBLIC, Routes
 
@@ -35,4 +35,5 @@ ROUTES = (
     *hub.routes,
     *hub_history.routes,
     *hub_records.routes,
+    *hub_systems.routes,
 )

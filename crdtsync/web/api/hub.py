@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from crdtsync.access import OPERATE_HUB, VIEW_HUB
+from crdtsync.access import OPERATE_HUB, READ, VIEW_HUB
 from crdtsync.errors import NotOffered
 from crdtsync.hub import operations
 from crdtsync.web.context import Call
@@ -25,6 +25,7 @@ Row = dict[str, Any]
 Bucket = Annotated[str, Meta(description="The hub's bucket. Needed only if the cluster has several hubs.")]
 Cursor = Annotated[str, Meta(pattern=r"^(\d{1,9}(-\d{1,16})?)?$", description="The `cursor` of the previous page.")]
 Limit = Annotated[int, Meta(ge=1, le=1000)]
+Search = Annotated[str, Meta(description="Words that must all be in the record's key or name, or in the reason.")]
 Since = Annotated[datetime, Meta(tz=True)] | None
 Wait = Annotated[float, Meta(ge=0, le=30, description="Seconds to wait for the hub to act.")]
 
@@ -51,6 +52,12 @@ class Selection(Struct, forbid_unknown_fields=True):
     """Dead letters. Nothing is done if one of them is unknown."""
 
     ids: Annotated[list[str], Meta(min_length=1, max_length=1000)]
+
+
+class Correction(Struct, forbid_unknown_fields=True):
+    """The whole data of an event, as the text of a JSON object."""
+
+    payload: str
 
 
 class Erasure(Struct, forbid_unknown_fields=True):
@@ -80,6 +87,18 @@ def _page(rows: Iterable[Row], cursor: str, limit: int, suffix: str = "") -> Pag
     start = int(cursor.partition("-")[0] or 0)
     found = list(islice(rows, start, start + limit + 1))
     return Page(found[:limit], f"{start + limit}{suffix}" if len(found) > limit else None)
+
+
+def _named(call: Call, store: State, rows: Iterable[Row], search: str = "") -> Iterator[Row]:
+    """Yield the conflicts or dead letters that match, with `record_name` if the caller may read the record."""
+    hub, words = operations.description.describe(store), search.casefold().split()
+    for row in rows:
+        record, name = f"{row['entity']}:{row['key']}", ""
+        if row["key"] and call.guard.allows(call.principal, READ, store.name, record):
+            name = operations.records.name_of(store, hub, row["entity"], row["key"])
+        text = f"{record} {name} {row['reason']}".casefold()
+        if all(word in text for word in words):
+            yield row | {"record_name": name}
 
 
 def _seconds(since: datetime | None) -> float:
@@ -142,19 +161,21 @@ def hub_verify(call: Call, name: str, wait: Wait = 10, bucket: Bucket = "") -> P
 def hub_conflicts(
     call: Call, status: Literal["", "open", "resolved", "merged", "lapsed"] = "", entity: str = "", key: str = "",
     system: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
+    field: str = "", kind: str = "", search: Search = "",
 ) -> Page:  # fmt: skip
     """List the open conflicts by priority and deadline, then the closed ones, newest first."""
     with hub_state(call, bucket) as store:
         log = operations.views.conflict_log
         rows = log(store, status=status, entity=entity, key=key, system=system, since=_seconds(since))
-        return _page(rows, cursor, limit)
+        wanted = (row for row in rows if field in ("", row["field"]) and kind in ("", row["kind"]))
+        return _page(_named(call, store, wanted, search), cursor, limit)
 
 
 @routes.get("/hub/conflicts/{id}", VIEW_HUB)
 def hub_conflict(call: Call, id: str, bucket: Bucket = "") -> Row:
     """Get a conflict, with each system's value."""
     with hub_state(call, bucket) as store:
-        return operations.views.conflict(store, id)
+        return next(_named(call, store, [operations.views.conflict(store, id)]))
 
 
 @routes.post("/hub/conflicts/{id}/resolve", OPERATE_HUB)
@@ -180,19 +201,28 @@ def hub_resolve(call: Call, id: str, body: Resolution, wait: Wait = 10, bucket: 
 def hub_dead_letters(
     call: Call, kind: Literal["", "event", "delivery"] = "", system: str = "", flow: str = "", entity: str = "",
     key: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
+    search: Search = "",
 ) -> Page:  # fmt: skip
     """List quarantined events and failed deliveries, oldest first."""
     with hub_state(call, bucket) as store:
         letters = operations.views.dead_letters
         rows = letters(store, kind=kind, system=system, flow=flow, entity=entity, key=key, since=_seconds(since))
-        return _page(rows, cursor, limit)
+        return _page(_named(call, store, rows, search), cursor, limit)
 
 
 @routes.get("/hub/dead-letters/{id}", VIEW_HUB)
 def hub_dead_letter(call: Call, id: str, bucket: Bucket = "") -> Row:
-    """Get a dead letter, with its payload."""
+    """Get a dead letter, with its payload. `uncorrectable` says why it cannot be corrected, or is empty."""
     with hub_state(call, bucket) as store:
-        return operations.views.dead_letter(store, id)
+        letter = next(_named(call, store, [operations.views.dead_letter(store, id)]))
+        return letter | {"uncorrectable": operations.corrections.obstacle(store, id)}
+
+
+@routes.post("/hub/dead-letters/{id}/correct", OPERATE_HUB)
+def hub_correct(call: Call, id: str, body: Correction, wait: Wait = 10, bucket: Bucket = "") -> Row:
+    """Replay a quarantined event with corrected data. If it fails again, the answer has the `id` of its new letter."""
+    with hub_state(call, bucket) as store:
+        return operations.corrections.correct(store, id, body.payload, wait=wait)
 
 
 @routes.post("/hub/dead-letters/replay", OPERATE_HUB)

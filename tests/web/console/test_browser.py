@@ -33,6 +33,8 @@ def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
         "events?correlation=none": ("No event matches",),
         "records": ("Kettle", "10.00"),
         "sql?query=select * from product": ("Kettle", "10.00"),
+        "systems": ("erp", "product"),
+        "systems/erp": ("Mapping of erp.product", "rank: erp > shop"),
         "keys": ("product:A", "Kettle"),
         "keys/product:B": ("rank: erp > shop", "waits", "Resolve it"),
         "members": ("berlin", "Garbage collection", "shop"),

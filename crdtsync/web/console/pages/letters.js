@@ -1,26 +1,41 @@
-// Dead letters: quarantined events and refused deliveries, which can be replayed or dropped.
+// Dead letters: quarantined events and refused deliveries, which can be corrected, replayed or dropped.
 
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
-import { href, leave, withQuery } from "../router.js";
+import { go, href, leave, withQuery } from "../router.js";
+import { bulkButton, selectionColumn } from "../selection.js";
 import {
-  action, ago, back, badge, card, confirm, correlationLink, empty, facts, heading, json, notice, pager, recordLink, table, tabs, toast,
+  action, ago, ask, back, badge, card, confirm, correlationLink, empty, facts, filters, heading, json, notice, pager, recordLink, table,
+  tabs, toast,
 } from "../ui.js";
+import { queueFilters, recordName } from "./queues.js";
+import { editRecord } from "./record_editor.js";
 
 const KINDS = { event: "quarantined", delivery: "not delivered" };
 const OUTCOMES = {
-  replayed: ["good", "Replayed"], queued: ["warn", "Queued for the hub:"], failed: ["bad", "Failed again:"], skipped: ["bad", "Cannot replay"],
+  replayed: ["good", "Replayed"], queued: ["warn", "Queued for the hub:"], failed: ["bad", "Failed again:"], skipped: ["bad", "Cannot replay:"],
 };
 
-export async function letters({ id, query: { kind, flow, cursor, bucket } }) {
-  if (id) return detail(await get(`hub/dead-letters/${encodeURIComponent(id)}`, { bucket }), bucket);
-  const { items, cursor: next } = await get("hub/dead-letters", { kind, flow, cursor, bucket });
+export async function letters({ id, may, query: { kind, flow, search, entity, system, cursor, bucket }, hub }) {
+  if (id) return detail(await get(`hub/dead-letters/${encodeURIComponent(id)}`, { bucket }), hub.bucket, may);
+  const [{ items, cursor: next }, fields] = await Promise.all([
+    get("hub/dead-letters", { kind, flow, search, entity, system, cursor, bucket }), queueFilters(bucket),
+  ]);
+  const bulk = may("hub.operate") && items.length > 0, ids = (rows) => rows.map((row) => row.id);
+  const replayAll = async (rows) => {
+    await replay(ids(rows), bucket);
+    return true;
+  };
+  const nothing = kind || flow || search || entity || system
+    ? empty("search", "No dead letter matches")
+    : empty("good", "No dead letters", "Nothing here is waiting for a replay.");
   const columns = [
+    ...(bulk ? [selectionColumn((row) => (row.key ? `${row.entity}:${row.key}` : row.id))] : []),
     ["Reason", (row) => h("a", { href: href("dead-letters", row.id, { bucket }) }, row.reason), "wide"],
     ["Kind", (row) => badge(KINDS[row.kind], row.kind === "event" ? "warn" : "bad")],
     ["System", (row) => row.system],
-    ["Record", (row) => row.key && h("span.mono", `${row.entity}:${row.key}`)],
+    ["Record", (row) => row.key && [h("span.mono", `${row.entity}:${row.key}`), recordName(row)]],
     ["Attempts", (row) => row.attempts, "number"],
     ["Failed", (row) => ago(row.time)],
     ["Actions", (row) => controls(row.id, bucket, "small"), "actions"],
@@ -28,32 +43,71 @@ export async function letters({ id, query: { kind, flow, cursor, bucket } }) {
   return [
     heading("Dead letters", ["Events that could not be read, and writes that a system refused. ",
       flow && ["Only ", h("span.mono", flow), ". ", h("a", { href: withQuery({ flow: "" }) }, "Show all")]],
-      tabs("kind", { "": "All", event: "Quarantine", delivery: "Deliveries" }),
-      items.length > 1 && h("button", { onclick: action(() => replay(items.map((row) => row.id), bucket)) }, `Replay these ${items.length}`)),
-    card("", items.length ? table(columns, items, (row) => row.id) : empty("good", "No dead letters", "Nothing here is waiting for a replay.")),
+      tabs("kind", { "": "All", event: "Quarantine", delivery: "Deliveries" })),
+    filters(fields),
+    card(bulk ? "Waiting" : "", items.length ? table(columns, items, (row) => row.id) : nothing,
+      bulk && h("div.tools",
+        bulkButton("Replay selected", items, replayAll),
+        bulkButton("Drop selected", items, (rows) => drop(ids(rows), bucket), "danger"))),
     pager(next),
   ];
 }
 
-function detail(row, bucket) {
+function detail(row, bucket, may) {
   const event = row.kind === "event";
+  const correction = event
+    ? !row.uncorrectable && may("hub.operate") && h("button", { onclick: action(() => correctEvent(row, bucket)) }, "Correct")
+    : row.key && may("write") && h("button", { onclick: action(() => correctRecord(row, bucket)) }, "Edit record");
   return [
     back("Dead letters", href("dead-letters", "", { bucket })),
     heading(event ? `Quarantined event from ${row.system}` : `Failed delivery to ${row.system}`,
       event ? "A replay sends the event through its flow again." : "A replay sends the record as it is now.",
-      controls(row.id, bucket)),
+      correction, controls(row.id, bucket)),
     notice("bad", row.reason),
     card("Details", facts({
       Flow: row.flow,
-      Record: row.key && recordLink(`${row.entity}:${row.key}`, bucket),
+      Record: row.key && [recordLink(`${row.entity}:${row.key}`, bucket), recordName(row)],
       "Waits for": row.waits_for,
       Attempts: String(row.attempts),
       Failed: ago(row.time),
       "Correlation id": correlationLink(row.correlation, bucket),
       Id: h("span.mono", row.id),
     })),
-    card("Payload", json(row.payload)),
+    card("Payload", json(row.payload), event && h("span.muted", row.uncorrectable)),
   ];
+}
+
+/** The dialog stays open while the event fails, and then works on the letter that holds the last attempt. */
+async function correctEvent(row, bucket) {
+  let { id } = row, done = false;
+  const editor = h("textarea.code", { name: "payload", "aria-label": "Payload", rows: 14, spellcheck: "false" }, JSON.stringify(row.payload, null, 2));
+  const advice = `This changes the hub's copy only. Correct the data in ${row.system} too, or its next event fails alike.`;
+  await ask("Correct the event", advice, "Replay", editor, async ({ payload }) => {
+    const outcome = await post(`hub/dead-letters/${encodeURIComponent(id)}/correct`, { payload }, { bucket });
+    const [tone, label] = OUTCOMES[outcome.status];
+    id = outcome.id;
+    if (tone === "bad") throw new Error(`${label} ${outcome.reason}`);
+    toast(tone, `${label} 1 dead letter.`);
+    done = true;
+  });
+  if (done) leave(row.id);
+  else if (id !== row.id) go(href("dead-letters", id, { bucket }));
+}
+
+/** The hub delivers an edited record by itself, and a success removes the letter. */
+async function correctRecord(row, bucket) {
+  const entity = (await get("hub/entities", { bucket })).items.find((each) => each.name === row.entity);
+  if (!entity) throw new Error(`The hub no longer has the entity ${row.entity}.`);
+  if (await editRecord(entity, row.key, bucket)) leave(row.id);
+}
+
+/** Resolves to whether the user agreed. */
+async function drop(ids, bucket) {
+  const letters = count(ids.length, "dead letter");
+  if (!(await confirm(`Drop ${letters}?`, "What is dropped is deleted for good, and cannot be replayed.", "Drop"))) return false;
+  await post("hub/dead-letters/drop", { ids }, { bucket });
+  toast("good", `Dropped ${letters}.`);
+  return true;
 }
 
 /** Resolves to whether none of them is a dead letter any more. */
@@ -67,14 +121,8 @@ async function replay(ids, bucket) {
 }
 
 function controls(id, bucket, size) {
-  const drop = action(async () => {
-    if (!(await confirm("Drop this dead letter?", "It is deleted for good and cannot be replayed.", "Drop"))) return;
-    await post("hub/dead-letters/drop", { ids: [id] }, { bucket });
-    toast("good", "Dropped 1 dead letter.");
-    leave(id);
-  });
   return [
     h("button", { class: size || "primary", onclick: action(async () => (await replay([id], bucket)) && leave(id)) }, "Replay"),
-    h("button.danger", { class: size, onclick: drop }, "Drop"),
+    h("button.danger", { class: size, onclick: action(async () => (await drop([id], bucket)) && leave(id)) }, "Drop"),
   ];
 }

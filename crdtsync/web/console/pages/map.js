@@ -32,7 +32,7 @@ function systemBox(system, flows, bucket, here) {
     state: "idle", tone: "", ...states[0],
     name: system.name, detail: system.node === here ? type : system.node ? `${type} on ${system.node}` : "no node runs it",
     symbol: ["shopify", "woocommerce"].includes(type) ? "shop" : "system",
-    target: href("events", "", { system: system.name, bucket }),
+    target: href("systems", system.name, { bucket }),
     figures: { in: perSecond(rate("in")), out: perSecond(rate("out")), lag: number(backlog(system, flows)) },
     wires: ["in", "out"].filter((way) => own.some((flow) => flow.direction === way))
       .map((way) => ({ moving: rate(way) > 0, reverse: way === "out" })),

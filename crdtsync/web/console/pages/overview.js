@@ -7,8 +7,9 @@ import { h } from "../dom.js";
 import { bytes, count, duration, milliseconds, number, percent, perSecond, sum } from "../format.js";
 import { Rates } from "../rates.js";
 import { href } from "../router.js";
-import { action, ago, badge, card, confirm, heading, notice, table, tile, toast } from "../ui.js";
-import { backlog, flowState, map } from "./map.js";
+import { action, ago, badge, card, heading, notice, table, tile, toast } from "../ui.js";
+import { flowControls, flowStatus, lettersLink } from "./flows.js";
+import { backlog, map } from "./map.js";
 
 const FINDINGS_MAX = 6;
 const rates = new Rates();
@@ -90,23 +91,16 @@ function lagTile({ members, hub, flows }) {
 }
 
 function flowTable({ flows, bucket }) {
-  const state = (flow) => [
-    badge(...flowState(flow)), flow.dry_run && badge("dry run"),
-    flow.backfill?.state === "running" && badge(`backfill: ${number(flow.backfill.done)}`, "warn"),
-    flow.error && h("p.error", flow.error),
-  ];
-  const letters = (flow) =>
-    flow.dead_letters ? h("a", { href: href("dead-letters", "", { flow: flow.name, bucket }) }, number(flow.dead_letters)) : "0";
   return table([
     ["Flow", (flow) => h("span.mono", flow.name)],
     ["Direction", (flow) => flow.direction],
-    ["State", state],
+    ["State", flowStatus],
     ["Rate", (flow) => perSecond(flow.rate), "number"],
     ["p95", (flow) => milliseconds(flow.p95), "number"],
     ["Freshness", (flow) => duration(flow.freshness), "number"],
     ["Lag", (flow) => number(flow.lag), "number"],
-    ["Dead letters", letters, "number"],
-    ["Actions", (flow) => controls(flow, bucket), "actions"],
+    ["Dead letters", (flow) => lettersLink(flow, bucket), "number"],
+    ["Actions", (flow) => flowControls(flow, bucket), "actions"],
   ], flows, (flow) => flow.id);
 }
 
@@ -140,20 +134,4 @@ function verifyButton({ name, direction }, bucket) {
     toast("good", `The verification of ${name} is queued.`);
   });
   return h("button.small", { onclick, "aria-label": `Verify ${name} (${direction})` }, "Verify");
-}
-
-function controls({ name, direction, state }, bucket) {
-  const send = (verb, query) => post(`hub/flows/${encodeURIComponent(name)}/${verb}`, null, { ...query, bucket });
-  const [verb, label] = state === "paused" ? ["resume", "Resume"] : ["pause", "Pause"];
-  const toggle = action(async () => toast("good", `${label}d ${(await send(verb)).flows.join(", ") || name}.`));
-  const backfill = action(async () => {
-    const effect = direction === "in" ? "reads every record from the system" : "writes every record to the system";
-    if (!(await confirm(`Backfill ${name}?`, `The hub ${effect} again.`, "Backfill"))) return;
-    await send("backfill", { direction });
-    toast("good", `The backfill of ${name} is queued.`);
-  });
-  return [
-    h("button.small", { onclick: toggle, "aria-label": `${label} ${name} (${direction})` }, label),
-    h("button.small", { onclick: backfill, "aria-label": `Backfill ${name} (${direction})` }, "Backfill"),
-  ];
 }

@@ -1,0 +1,117 @@
+// The hub's systems, and a page for each with its flows, their mappings and the findings of its check.
+
+import { get, post } from "../api.js";
+import { h } from "../dom.js";
+import { duration, number } from "../format.js";
+import { href, refresh } from "../router.js";
+import { action, ago, back, badge, card, empty, facts, heading, table } from "../ui.js";
+import { flowControls, flowStatus, lettersLink } from "./flows.js";
+import { backlog, flowState } from "./map.js";
+
+const LEVELS = { ok: "good", warning: "warn", error: "bad" };
+const DIRECTIONS = { in: "read from the system", out: "written to the system", both: "read and written" };
+const RUNNING = {};
+const checks = new Map(); // the last check of each system in this tab: {time, findings}, or RUNNING
+
+export async function systems({ id, hub: { bucket }, may }) {
+  const [{ items }, status] = await Promise.all([get("hub/systems", { bucket }), get("hub/status", { bucket })]);
+  const all = items.map((system) => ({
+    ...status.systems.find((each) => each.name === system.name), ...system,
+    running: status.flows.filter((flow) => flow.system === system.name),
+  }));
+  if (!id) return list(all, bucket);
+  const system = all.find((each) => each.name === id);
+  return [
+    back("Systems", href("systems", "", { bucket })),
+    system ? detail(system, bucket, may("hub.operate")) : card("", empty("search", "The hub has no such system")),
+  ];
+}
+
+function states(system) {
+  return h("div.chips", [...new Map(system.running.map(flowState))].map(([state, tone]) => badge(state, tone)));
+}
+
+function list(all, bucket) {
+  return [
+    heading("Systems", "The databases, shops and other systems of the hub file."),
+    card("", table([
+      ["System", (system) => h("a", { href: href("systems", system.name, { bucket }) }, system.name)],
+      ["Type", (system) => system.type],
+      ["State", states],
+      ["Entities", (system) => [...new Set(system.flows.map((flow) => flow.entity))].join(", ")],
+      ["Node", (system) => system.node || "none"],
+      ["Lag", (system) => number(backlog(system, system.running)), "number"],
+      ["Dead letters", (system) => number(system.dead_letters), "number"],
+    ], all, (system) => system.name)),
+  ];
+}
+
+function detail(system, bucket, mayOperate) {
+  const link = (page, label) => h("a.button", { href: href(page, "", { system: system.name, bucket }) }, label);
+  const place = system.node ? `It runs on ${system.node}.` : "No node runs it.";
+  return [
+    heading(system.name, `Type ${system.type}. ${place}`, link("events", "Events"), link("conflicts", "Conflicts"), link("dead-letters", "Dead letters")),
+    checkCard(system.name, bucket, mayOperate),
+    card("Flows", table([
+      ["Flow", (flow) => h("span.mono", flow.name)],
+      ["Direction", (flow) => flow.direction],
+      ["State", (flow) => [flowStatus(flow), flow.degraded.map((reason) => h("p.muted", reason))]],
+      ["Freshness", (flow) => duration(flow.freshness), "number"],
+      ["Lag", (flow) => number(flow.lag), "number"],
+      ["Dead letters", (flow) => lettersLink(flow, bucket), "number"],
+      ...(mayOperate ? [["Actions", (flow) => flowControls(flow, bucket), "actions"]] : []),
+    ], system.running, (flow) => `${flow.direction}/${flow.name}`)),
+    system.flows.map((flow) => mappingCard(flow, bucket)),
+  ];
+}
+
+function checkCard(name, bucket, mayOperate) {
+  const key = JSON.stringify([bucket, name]), last = checks.get(key);
+  const onclick = action(async () => {
+    checks.set(key, RUNNING);
+    refresh();
+    try {
+      const { items } = await post(`hub/systems/${encodeURIComponent(name)}/check`, null, { bucket });
+      checks.set(key, { time: new Date(), findings: items });
+    } catch (error) {
+      checks.delete(key);
+      throw new Error(`The check did not finish. ${error.message} ${error.hint}`);
+    }
+  });
+  if (last === RUNNING) return card("Check", h("p.padded.muted", `Checking ${name}…`));
+  const findings = last && table([
+    ["Level", (row) => badge(row.level, LEVELS[row.level])],
+    ["Finding", (row) => row.message, "wider"],
+    ["Where", (row) => h("span.mono", { title: row.where }, row.where.split("/").at(-1))],
+  ], last.findings);
+  const about = "A check connects to the system and tests its settings and permissions. It changes nothing.";
+  return card("Check", findings || h("p.padded.muted", about, !mayOperate && " It needs the permission hub.operate."),
+    h("div.tools", last && h("span.muted", ago(last.time)), mayOperate && h("button.small", { onclick }, "Run check")));
+}
+
+function mappingCard(flow, bucket) {
+  const code = (text) => text && h("code", text);
+  const use = (row) => [row.read && "read", row.written && "written"].filter(Boolean).join(" and ") || "left out";
+  return card(`Mapping of ${flow.name}`, [
+    facts({
+      Entity: h("a", { href: href("records", flow.entity, { bucket }) }, flow.entity),
+      Resource: code(flow.resource),
+      Key: code(flow.key.join(", ")),
+      "One record for each": code([flow.each].flat().join(", ")),
+      "Books movements of": code(flow.movements),
+      Where: code(flow.where),
+      Transform: code(flow.transform),
+      "Transform out": code(flow.transform_out),
+      "Creates records": !flow.creates && "no",
+      "Passes deletions": !flow.deletes && "no",
+      Fields: flow.by_name && "The flow has no map, so fields have the same name on both sides. Others than those below may pass too.",
+    }),
+    flow.mapping.length > 0 && table([
+      ["Field", (row) => [row.field, row.pii && [" ", badge("personal", "")]]],
+      ["In the system", (row) => code(row.expression), "wide"],
+      ["Use", use],
+      ["Type", (row) => row.type],
+      ["Policy", (row) => (row.order.length ? `${row.merge}: ${row.order.join(" > ")}` : row.merge)],
+    ], flow.mapping, (row) => row.field),
+  ], h("span.muted", DIRECTIONS[flow.direction]));
+}
