@@ -39,14 +39,6 @@ def read_large(
     return reading.rows()
 
 
-class _ManyRows(list[Row]):
-    """Rows that are freed in slices. Freeing a million at once holds the GIL, and every writer, for 100 ms."""
-
-    def __del__(self) -> None:
-        while self:
-            del self[-SCAN_SLICE:]
-
-
 class ChunkedRead:
     """The state of one read. Call `step` until it returns True, and `note` for every change meanwhile."""
 
@@ -58,7 +50,7 @@ class ChunkedRead:
     def _begin(self, bucket: Bucket | None) -> None:
         self._bucket = bucket
         self._start: bytes | None = b""  # where the next slice starts; None after the last
-        self._rows: list[Row] = _ManyRows()
+        self._rows: list[Row] = []
         self._changed: dict[bytes, None] = {}  # keys of rows to be read again
         self._reread: dict[bytes, bytes | None] = {}  # the rows that were read again
         self._reread_max = SCAN_SLICE  # rows to read again per hold of the lock
@@ -93,5 +85,4 @@ class ChunkedRead:
         if not self._reread:
             return self._rows
         rows = [row for row in self._rows if row[0] not in self._reread]
-        rows += [(key, image) for key, image in self._reread.items() if image is not None]
-        return _ManyRows(sort_by_key(rows))
+        return sort_by_key(rows + [(key, image) for key, image in self._reread.items() if image is not None])
