@@ -64,7 +64,16 @@ def test_every_driver_and_adapter_is_used() -> None:
     assert {system for each in ALL for system in each.systems} == set(ADAPTERS)
 
 
-@pytest.mark.parametrize("found", {each.driver: each for each in ALL}.values(), ids=lambda found: found.name)
+def one_workload_of_each_driver() -> list[object]:
+    """Those of the hub start servers and take 10 to 30 seconds each."""
+    chosen = {each.driver: each for each in ALL}.values()
+    return [
+        pytest.param(each, id=each.name, marks=[pytest.mark.long] if each.name.startswith("hub-") else [])
+        for each in chosen
+    ]
+
+
+@pytest.mark.parametrize("found", one_workload_of_each_driver())
 def test_driver_measures_and_checks(found: workload.Workload, tmp_path: Path) -> None:
     """Run each driver in this process, on crdtsync, and with ALL_CASES on every installed peer system.
 
