@@ -59,6 +59,7 @@ nav:
       - guide/hub-verification.md
       - guide/hub-history.md
       - guide/hub-changes.md
+      - guide/hub-derived.md
       - guide/hub-large-values.md
       - guide/connectors.md
       - guide/console.md

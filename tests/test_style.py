@@ -70,7 +70,8 @@ ARROWS = {
     "testing.connectors": LEAVES | {"__init__", "hub"},
     "files": LEAVES,
     "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
-    "hub": LEAVES | {"asgi", "content_coding", "__init__", "files"},  # of the store, the public API only
+    # Of the store, the public API only. A view reads no store.
+    "hub": LEAVES | {"asgi", "content_coding", "__init__", "files", "query.views", "query.tokens"},
     "web": PUBLIC | {"asgi", "content_coding", "hub", "replication.peers"},
     "daemon": PUBLIC | {"asgi", "hub", "web", "transport.descriptors"},
     "cli": PUBLIC
@@ -104,7 +105,7 @@ HUB_LAYERS = [
     " pii spec spelling state tracing units",
     "connectors", "links", "pages", "mapping", "logs", "config", "records", "ids", "merge", "edits", "commit",
     "pipeline", "worker", "inbound", "outbound", "runtime.roles", "operations", "tables", "upkeep", "verification",
-    "runtime",
+    "derived", "runtime",
 ]  # fmt: skip
 # Below the engine there is no world: time and randomness are passed in.
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}

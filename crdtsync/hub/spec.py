@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 from crdtsync.hub.units import Seconds
 
 STORE = "store"  # the system that stands for writes made through the ordinary API
+QUERY = "(query)"  # in place of a system, as the source of a derived record
 POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manual")
 # Keys of `[[flows]]` that a connector may have had first.  If its `Options` has one of them, it stays the connector's.
 LATER_KEYS = (
@@ -233,7 +234,8 @@ class Entity(Table):
     ids: Literal["shared", "local"] = "shared"  # `local`: each database generates a key of its own for a record
     match: str | list[str] = ""  # with local ids: the fields by which existing rows are paired
     resource: str = ""  # for those of its flows that name none
-    key: str | list[str] = ""  # likewise
+    key: str | list[str] = ""  # likewise.  With `sql`, also the columns of the result that identify a record
+    sql: str = ""  # the entity is derived: its records are the result of this query
 
 
 class System(Table):

@@ -65,6 +65,7 @@ LISTS = ROOT + "lists/"  # + digest of link and document: the elements that it h
 LINES = ROOT + "lines/"  # + digest of entity, field and shipment/key: a line that the shipment has or had
 ACTIONS = ROOT + "actions/"  # + flow: when it began to ship, cancel or write notes
 GENERATED = ROOT + "generated/"  # + digest of entity and link: whether the table generates its key
+DERIVED = ROOT + "derived/"  # + entity: a digest of the query from which its records were last computed
 LARGE = ROOT + "large/"  # + entity: it has had a large value
 
 # In both buckets: the large values of records in the first, and large events in the second.

@@ -11,6 +11,7 @@ the tables that queries name into a SQLite database, the *index*, and keeps them
     parameters, readers          bind and run that SQL within its limits, with `callbacks`
     copies, saved, engine        put these together for a node, and keep the index over a restart
     request, results, live       what callers pass and get, also those of a remote node
+    views                        keeps a result current part by part, for the hub's derived entities
 
 The index is never the only copy of anything, so whatever goes wrong with it is repaired by copying again.
 Only `request`, `results` and `live` are imported before the first query.

@@ -17,16 +17,21 @@ SQLITE_MIN = (3, 38)  # the first with `->>`, and with JSON in every build
 CACHE_KIB = 32 * 1024  # of the connection that writes
 
 
+def check_version() -> None:
+    """Raise ExtraMissing if SQLite is too old."""
+    if sqlite3.sqlite_version_info < SQLITE_MIN:
+        raise ExtraMissing(
+            f"Queries need SQLite {'.'.join(map(str, SQLITE_MIN))}, and Python has {sqlite3.sqlite_version}.",
+            hint="Use a Python that is built with a newer one.",
+        )
+
+
 class Database:
     """Opens connections. `writer` is the only one that writes; its owner serializes its use."""
 
     def __init__(self, file: Path | None) -> None:
         """Open or create the database. Raises sqlite3.Error, OSError, and ExtraMissing if SQLite is too old."""
-        if sqlite3.sqlite_version_info < SQLITE_MIN:
-            raise ExtraMissing(
-                f"Queries need SQLite {'.'.join(map(str, SQLITE_MIN))}, and Python has {sqlite3.sqlite_version}.",
-                hint="Use a Python that is built with a newer one.",
-            )
+        check_version()
         self.file = file
         if file is None:
             self._uri = f"file:crdtsync-{secrets.token_hex(8)}?mode=memory&cache=shared"

@@ -122,10 +122,10 @@ class _Parser(ExpressionParser):
             return star
         expression = self.expression()
         last = self.tokens[self.position - 1]
+        text = self.text[at : last.at + len(last.text)]
         if (alias := self._alias()) is not None:
-            return Output(expression, alias, True)
-        name = expression.name if isinstance(expression, Column) else self.text[at : last.at + len(last.text)]
-        return Output(expression, name, False)
+            return Output(expression, alias, True, text)
+        return Output(expression, expression.name if isinstance(expression, Column) else text, False, text)
 
     def _alias(self) -> str | None:
         if self.accept("as"):

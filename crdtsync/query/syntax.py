@@ -132,6 +132,7 @@ class Output:
     expression: Expression
     name: str
     aliased: bool
+    text: str = ""  # the expression as it is written
 
 
 @dataclass

@@ -11,7 +11,7 @@ from typing import Any
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
 from crdtsync.hub import expressions
-from crdtsync.hub.config import changes, orders, stock
+from crdtsync.hub.config import changes, derived, orders, stock
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -87,6 +87,7 @@ def problems(config: HubConfig) -> Findings:
                 )
     for entity in config.entities.values():
         yield from _entity(config, entity)
+    yield from derived.problems(config)
     mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
     yield from mistakes or list(id_problems(config)) or orders.problems(config)
     for name in () if mistakes else config.systems:

@@ -22,7 +22,7 @@ from crdtsync.hub.config.choices import choices_at
 from crdtsync.hub.config.documents import settle_element_flows
 from crdtsync.hub.config.flow_groups import expand_flows
 from crdtsync.hub.config.shops import with_defaults
-from crdtsync.hub.config.toml_lines import key_lines
+from crdtsync.hub.config.toml_lines import key_lines, string_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.spec import LATER_KEYS, Entity, Field, Flow, HubConfig, Settings, System, Table
@@ -59,7 +59,7 @@ def parse(text: str, path: Path = Path("hub.toml"), environment: Mapping[str, st
     config = HubConfig(Settings(), {}, {}, [], path, key_lines(text))
     if ":" in text and str(config.folder) not in sys.path:
         sys.path.append(str(config.folder))  # for "module:function"; last, so that it hides no installed module
-    _Reader(config, os.environ if environment is None else environment).read(document)
+    _Reader(config, text, os.environ if environment is None else environment).read(document)
     if found := [f"{config.where(*keys)}: {message}" for keys, message in problems(config)]:
         raise _error(config.redact("\n".join(found)))
     return config
@@ -78,8 +78,8 @@ def _decode(kind: type, value: Any) -> Any:
 class _Reader:
     """Fills a HubConfig from a parsed document."""
 
-    def __init__(self, config: HubConfig, environment: Mapping[str, str]) -> None:
-        self.config, self.environment = config, environment
+    def __init__(self, config: HubConfig, text: str, environment: Mapping[str, str]) -> None:
+        self.config, self.text, self.environment = config, text, environment
         self.connectors: dict[str, type[Connector]] = {}
 
     def fail(self, keys: Keys, message: str) -> ConfigError:
@@ -166,6 +166,8 @@ class _Reader:
         table = self.table(value, keys)
         fields = self.table(table.pop("fields", {}), (*keys, "fields"))
         entity = self.convert({**table, "name": name}, Entity, keys)
+        if entity.sql:
+            self.config.lines |= string_lines(self.text, (*keys, "sql"), self.config.lines)
         entity.fields = {
             field: self.convert({"merge": spec} if isinstance(spec, str) else spec, Field, (*keys, "fields", field))
             for field, spec in fields.items()

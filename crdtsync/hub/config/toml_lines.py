@@ -10,6 +10,7 @@ PART = r"""(?:[\w-]+|"[^"]*"|'[^']*')"""
 DOTTED = rf"{PART}(?:\s*\.\s*{PART})*"
 HEADER = re.compile(rf"\s*(\[\[?)\s*({DOTTED})\s*\]\]?\s*(?:#.*)?")
 ASSIGNMENT = re.compile(rf"\s*({DOTTED})\s*=")
+MULTI_LINE = re.compile(r"[^=\n]*=\s*(\"{3}|'{3})(\r?\n)?(.*?)\1", re.DOTALL)
 
 
 def key_lines(text: str) -> dict[Keys, int]:
@@ -41,6 +42,16 @@ def key_lines(text: str) -> dict[Keys, int]:
         for length in range(1, len(keys) + 1):
             lines.setdefault(keys[:length], number)
     return lines
+
+
+def string_lines(text: str, keys: Keys, lines: dict[Keys, int]) -> dict[Keys, int]:
+    """The same for the lines of a key's multi-line string.  Their paths end with their number in it, from 1."""
+    first = lines.get(keys, 0)
+    rest = "\n".join(text.split("\n")[first - 1 :])
+    if not first or (found := MULTI_LINE.match(rest)) is None:
+        return {}
+    first += bool(found[2])  # TOML drops a line break right after the quotes
+    return {(*keys, number + 1): first + number for number in range(found[3].count("\n") + 1)}
 
 
 def _parts(dotted: str) -> list[str]:

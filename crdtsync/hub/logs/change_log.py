@@ -307,7 +307,14 @@ class ChangeLog:
         id = state.unique_id()
         if (last := max(self.ends(entity), default="").partition("-")[0]) >= id:  # another clock was ahead
             id = f"{int(last, 16) + 1:0{len(last)}x}"
-        return f"{id}-{state.short_digest(self._store.node.name)[:8]}"
+        return id + self._node_suffix()
+
+    def is_own(self, segment: str) -> bool:
+        """Whether this node has written it."""
+        return segment.endswith(self._node_suffix())
+
+    def _node_suffix(self) -> str:
+        return f"-{state.short_digest(self._store.node.name)[:8]}"
 
     def leave_overtaken_segments(self) -> None:
         """Append no more to a segment after which another node has begun one.  It needs no lock."""

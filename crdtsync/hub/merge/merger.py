@@ -16,7 +16,7 @@ from crdtsync.hub.merge.creations import Creations
 from crdtsync.hub.merge.ledgers import Ledgers, LevelChange
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagree, is_plain
 from crdtsync.hub.merge.publishing import Earlier, publish, withdrawal
-from crdtsync.hub.merge.service_edits import ServiceEdits, comparable
+from crdtsync.hub.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.merge.totals import Total
 from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
@@ -71,6 +71,9 @@ class Merger:
         stored = records.map_of(record.key) | record.unwritten
         if merged.erased:
             record.delete = bool(stored)
+            return
+        if self.fields.entity.sql:
+            restore_map(record, stored)
             return
         before, existed, winners = dict(merged.values), merged.exists, merged.winners
         levels: list[LevelChange] = []

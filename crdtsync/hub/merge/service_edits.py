@@ -33,6 +33,15 @@ def comparable(stored: dict[str, Any], merged: dict[str, Any]) -> dict[str, Any]
     return values
 
 
+def restore_map(record: Record, stored: dict[str, Any]) -> None:
+    """Take back what a service has written to the map of a derived record."""
+    values = record.merged.values
+    present = comparable(stored, values)
+    if any(present.get(name) != values.get(name) for name in present.keys() | values.keys()):
+        log.warning("%s is derived, so the hub takes back a write through the API", record.name)
+        record.delete, record.updates = True, dict(values)
+
+
 class ServiceEdits:
     """Of one entity."""
 

@@ -212,13 +212,16 @@ def plan(store: State, selection: Selection, *, as_of: float = math.inf) -> Iter
 def _scope(store: State, hub: Description, log: ChangeLog, selection: Selection) -> tuple[list[str], float, str]:
     """(entities, first commit time, key or "") of the part of the log that has the selected changes."""
     id = selection.change
+    edited = [entity for entity in entities_of(hub, selection) if not hub.entities[entity].sql]
+    if selection.entity and not edited:
+        raise Rejected(f"{selection.entity} is derived.", hint="Undo the change of its sources, and it follows.")
     if not id or (id.startswith(undo_log.ID_PREFIX) and is_key(id) and undo_log.request(store, id)):
-        return entities_of(hub, selection), selection.committed_since, ""
+        return edited, selection.committed_since, ""
     entry = log.entry(id)
     if entry is None:
         hint = f"`crdtsync hub history` lists the ids. It may also have expired: {RETENTION_HINT}"
         raise NotFound(f"The change log has no change {id!r:.80}.", hint=hint)
-    entities = [entity for entity in entities_of(hub, selection) if entity == entry.entity]
+    entities = [entity for entity in edited if entity == entry.entity]
     return entities, entry.committed, entry.change.key
 
 

@@ -11,6 +11,7 @@ from crdtsync.hub.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.operations import views
+from crdtsync.hub.operations.derivation import derived_from
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import instant, is_key, shown
@@ -29,7 +30,8 @@ def why(store: State, name: str) -> Row:
     """`name` is `entity:key`, or a key that only one entity has.
 
     A field's `others` are the last edits of the other systems.  Their `outcome` is `lost`, `agrees`, `waits` (for a
-    person) or `part` (of a sum or a union).  A `time` of None stands for a value that a backfill found.
+    person) or `part` (of a sum or a union).  A `time` of None stands for a value that a backfill found.  A derived
+    record also has `derived_from`.
     """
     hub = describe(store)
     work = Work(store)
@@ -55,7 +57,11 @@ def why(store: State, name: str) -> Row:
                 row["note"] = " ".join(filter(None, [row["note"], *_account_notes(store, record, links, field)]))
             fields.append(row)
     source, time = _source(merged, EXISTS)
-    return {
+    derivation = {}
+    if hub.entities[entity].sql:
+        fields = [row | {"policy": "derived"} for row in fields]
+        derivation = {"derived_from": derived_from(store, hub.entities[entity], key)}
+    return derivation | {
         "entity": entity, "key": key, "state": "erased" if merged.erased else "exists" if merged.exists else "deleted",
         "source": source, "time": instant(time), "changed": instant(merged.time), "correlation": merged.correlation,
         "version": merged.version, "fields": fields, "systems": list(views.sync_state(store, entity=entity, key=key)),

@@ -49,6 +49,10 @@ def workers(pipeline: Pipeline) -> list[Worker]:
         found.append(Worker(pipeline, f"records/{entity}", partial(_follow_records, pipeline, entity)))
         if not pipeline.standing.alone:  # otherwise every link is merged as it is written
             found.append(Worker(pipeline, f"links/{entity}", partial(_follow_links, pipeline, entity)))
+        if pipeline.config.entities[entity].sql:
+            from crdtsync.hub.derived.deriver import derive  # only a hub that has one loads the query's modules
+
+            found.append(Worker(pipeline, f"derived/{entity}", partial(derive, pipeline, entity)))
     return found
 
 

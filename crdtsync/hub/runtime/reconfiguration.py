@@ -34,6 +34,11 @@ def check(pipeline: Pipeline) -> None:
         raise ConfigError(f"{config.where('hub', 'pii_key')}: {error}") from None
     before = rows.get(state.CONFIG, {"entities": {}, "flows": []})
     for name, entity in config.entities.items():
+        if entity.sql and rows.get(state.DERIVED + name) is None and _has_edited_records(pipeline, name):
+            place = config.where("entities", name, "sql")
+            raise ConfigError(
+                f"{place}: {name} has data, which the query would replace. Derive an entity with a new name."
+            )
         old_fields = before["entities"].get(name, {"fields": {}})["fields"]
         for field in {*old_fields, *entity.fields}:
             old, new = old_fields.get(field, {"merge": "lww", "pii": False}), entity.fields.get(field)
@@ -53,6 +58,10 @@ def _forbidden(old: str, was_personal: bool, new: str, personal: bool) -> str:
     if old != new and (old in OWN_FORM or new in OWN_FORM):
         return f"change from {old} to {new}"
     return ""
+
+
+def _has_edited_records(pipeline: Pipeline, entity: str) -> bool:
+    return bool(pipeline.links[entity]) or next(pipeline.state.bucket.keys(f"{entity}:"), None) is not None
 
 
 def _has_values(pipeline: Pipeline, entity: str, field: str) -> bool:
@@ -127,6 +136,9 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     for info in store.node.consumers(bucket=store.name, count=False):
         if info.name.startswith(("hub:", "hub-records:", "hub-links:")) and info.name not in current:
             store.node.delete_consumer(info.name, bucket=store.name)
+    for name, _ in list(store.rows.items(state.DERIVED)):
+        if name in pipeline.config.entities and not pipeline.config.entities[name].sql:
+            store.rows.delete(state.DERIVED + name)
     for name, _ in list(store.rows.items(state.BACKFILLS)):
         if name not in routes or not routes[name].flow.inbound:
             store.rows.delete(state.BACKFILLS + name)

@@ -59,6 +59,11 @@ def _why_lines(found: Row) -> Iterator[str]:
     if rows:
         yield ""
         yield from (line.rstrip() for line in lines_of(rows, ("field", "value", "source", "edited", "policy")))
+    if sources := found.get("derived_from"):
+        yield from ("", "It is derived from:")
+        for each in sources:
+            keys = ", ".join(each["keys"]) + (", and more" if each["more"] else "")
+            yield safe(f"  {each['entity']}: {each['error'] or keys or 'no record'}")
     if notes := [safe(f"{field['field']}: {field['note']}") for field in found["fields"] if field["note"]]:
         yield from ("", *notes)
     if found["systems"]:

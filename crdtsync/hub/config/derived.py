@@ -1,0 +1,87 @@
+"""Checks the entities that have `sql`.  The query's modules are loaded only for a file that has one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from crdtsync.errors import QueryError
+from crdtsync.hub.spec import Entity, Field, HubConfig
+
+if TYPE_CHECKING:
+    from crdtsync.query.views.definition import Definition
+
+Findings = Iterator[tuple[tuple[str | int, ...], str]]
+FOR_EDITED = ("schema", "rules", "ids", "match")  # keys of an entity that concern what systems send
+
+
+def definition_of(entity: Entity) -> Definition:
+    """Raises QueryError."""
+    from crdtsync.query.views.definition import Definition
+
+    return Definition(entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key)
+
+
+def problems(config: HubConfig) -> Findings:
+    """(keys, message) for every mistake."""
+    sources: dict[str, set[str]] = {}
+    for name, entity in config.entities.items():
+        if not entity.sql:
+            continue
+        yield from _settings(config, entity)
+        if not entity.key:
+            yield ("entities", name, "sql"), "Add `key`: the column of the query that identifies a record, or a list."
+            continue
+        try:
+            sources[name] = _checked_sources(config, entity)
+        except QueryError as error:
+            line = error.place[0] if error.place else 0
+            yield ("entities", name, "sql", line), f"The query of {name} cannot be used. {error.message} {error.hint}"
+    for name in sources:
+        if _depends_on_itself(name, sources):
+            yield ("entities", name, "sql"), f"{name} is derived from itself, directly or through other entities."
+
+
+def _settings(config: HubConfig, entity: Entity) -> Findings:
+    keys = ("entities", entity.name)
+    for key in FOR_EDITED:
+        if getattr(entity, key) != getattr(Entity(), key):
+            yield (*keys, key), f"`{key}` does not apply to an entity with `sql`. Set it on the query's entities."
+    for name, field in entity.fields.items():
+        if field != Field(type=field.type):
+            yield (
+                (*keys, "fields", name),
+                "A field of an entity with `sql` is not merged, so it can only have a `type`.",
+            )
+    for index, flow in enumerate(config.flows):
+        if flow.entity == entity.name and flow.inbound:
+            yield ("flows", index, "direction"), f'Only its query changes {entity.name}. Use direction = "out".'
+
+
+def _checked_sources(config: HubConfig, entity: Entity) -> set[str]:
+    """The entities that the query reads.  Raises QueryError."""
+    from crdtsync.query.tokens import error_at
+    from crdtsync.query.views.view import View
+
+    definition = definition_of(entity)
+    for use in definition.uses:
+        if use.table not in config.entities:
+            hint = f"The entities are {', '.join(config.entities)}."
+            raise error_at(entity.sql, use.source.at, f"{use.table!r} is not an entity of this file", hint)
+    for table, columns in definition.columns.items():
+        personal = {name.lower() for name, field in config.entities[table].fields.items() if field.pii}
+        for name, column in columns.items():
+            if name.lower() in personal:
+                problem = f"{table}.{name} is personal data, which is encrypted and cannot be derived from"
+                raise error_at(entity.sql, column.at, problem, "Leave it out.")
+    with closing(View(definition)) as view:
+        view.check()
+    return set(definition.columns)
+
+
+def _depends_on_itself(name: str, sources: dict[str, set[str]]) -> bool:
+    reached = set(sources[name])
+    while more := {source for each in reached for source in sources.get(each, ())} - reached:
+        reached |= more
+    return name in reached

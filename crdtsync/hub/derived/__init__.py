@@ -1,0 +1,15 @@
+"""Derived entities: the records of an entity with `sql` are the result of that query.  See docs/guide/hub-derived.md.
+
+The node that merges has a thread for each.  It copies the columns that the query reads, computes every record, and then
+follows the change log.  It stores only the records, and writes only those that differ.  So a restart, a failover and a
+new query are all the same case, and none of them can lose a change.
+
+| module    | job                                                          |
+|-----------|--------------------------------------------------------------|
+| `sources` | reads the records of the query's entities, and their changes |
+| `records` | writes the result's rows as records                          |
+| `waiting` | holds a start back until the query's entities are complete    |
+| `deriver` | the thread                                                   |
+
+`config/derived.py` checks the query, and `crdtsync/query/views/` finds and computes what a change affects.
+"""

@@ -1,0 +1,72 @@
+"""Reads an entity's records as one-way flows see them, and the keys that its change log gains."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from typing import Any
+
+from crdtsync.hub import state
+from crdtsync.hub.json_null import as_none
+from crdtsync.hub.pieces import has_references, whole_value
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.merged import is_parking_key
+from crdtsync.hub.records.stored import read_published
+
+RECORDS_AT_ONCE = 1000
+
+Records = dict[str, dict[str, Any] | None]  # by key; None if it does not exist
+
+
+class LogLost(Exception):
+    """Retention has removed changes that were not read yet."""
+
+
+class Source:
+    """It takes its place in the log before anything is listed, so what changes during a listing is read again."""
+
+    def __init__(self, pipeline: Pipeline, entity: str, columns: set[str]) -> None:
+        """`columns` are the fields to read, in lower case."""
+        self.entity, self._pipeline, self._columns = entity, pipeline, columns
+        self._log, self._prefix = pipeline.change_log, state.merged_prefix(entity)
+        self._next = {segment: end.count for segment, end in self._log.ends(entity).items()}
+        self.is_behind = False  # `changed_keys` has left some for the next call
+
+    def listing(self) -> Iterator[Records]:
+        """All records that exist, in pages."""
+        items = self._pipeline.state.bucket.items(self._prefix)
+        while page := list(itertools.islice(items, RECORDS_AT_ONCE)):
+            found = self._records({item.key.removeprefix(self._prefix): item.value for item in page})
+            yield {key: values for key, values in found.items() if values is not None}
+
+    def read(self, keys: list[str]) -> Records:
+        return self._records(dict(zip(keys, self._pipeline.state.rows.packed(self._prefix, keys), strict=True)))
+
+    def changed_keys(self, *, only_foreign: bool = False) -> list[str]:
+        """Of the next changes, or of those that other nodes have made.  Raises LogLost."""
+        keys: dict[str, None] = {}
+        ends, self.is_behind = self._log.ends(self.entity), False
+        if self._next.keys() - ends.keys():  # it cannot be known whether the segment had grown before it went
+            raise LogLost
+        for segment, end in ends.items():
+            number = end.count if only_foreign and self._log.is_own(segment) else self._next.get(segment, 0)
+            while number < end.count and len(keys) < RECORDS_AT_ONCE:
+                if (page := self._log.page(self.entity, segment, number)) is None:
+                    raise LogLost
+                keys |= dict.fromkeys(change.key for change in page.changed_records())
+                number += page.count
+            self._next[segment] = number
+            self.is_behind |= number < end.count
+        return list(keys)
+
+    def _records(self, rows: dict[str, bytes | None]) -> Records:
+        return {key: None if is_parking_key(key) else self._values(row) for key, row in rows.items()}
+
+    def _values(self, row: bytes | None) -> dict[str, Any] | None:
+        published = read_published(row)
+        if not published.exists:
+            return None
+        values = as_none({name: value for name, value in published.values.items() if name.lower() in self._columns})
+        if not has_references(values):
+            return values
+        return {name: whole_value(self._pipeline.state.bucket, value) for name, value in values.items()}
