@@ -80,6 +80,8 @@ def edit(store: State, entity: str, key: str, texts: Mapping[str, str | None]) -
     Text is read as the field's type or, if it has none, as the type of its present value.  None clears a field.
     """
     hub = describe(store)
+    if hub.entity(entity).sql:
+        raise Rejected(f"{entity} is derived from a query, so it cannot be edited.", hint="Edit the records behind it.")
     listed, present = hub.entity(entity).fields, _values(store, entity, key)
     if present is None:
         raise NotFound(f"There is no record {entity}:{key}.", hint="It may have been deleted or renamed.")

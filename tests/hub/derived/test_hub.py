@@ -3,7 +3,7 @@
 import json
 import random
 import threading
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 
@@ -13,6 +13,7 @@ from crdtsync.cli.commands.hub.records import _why_lines
 from crdtsync.errors import ConfigError
 from crdtsync.hub import parse
 from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.records import edit
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.undo import plan
@@ -206,6 +207,8 @@ def test_undo_leaves_a_derived_record_to_follow_its_sources(systems, names):
 
 def test_a_write_through_the_api_is_taken_back(systems, names):
     right = names.node.get("names:A")
+    with pytest.raises(Rejected, match="derived from a query"):
+        edit(names.pipeline.state, "names", "A", {"name": "Typed in the console"})
     names.node.map("names:A").update({"name": "Other", "extra": 1})
     names.node.map("names:Z").update({"name": "Invented"})
     until(lambda: names.node.get("names:A") == right and "names:Z" not in names.node)
@@ -265,6 +268,10 @@ def test_the_examples_of_the_guide(hub, systems):
         "order:7": {"shop": "web", "created_at": day},
         "order_line:1": {"order_id": 7, "sku": "B-2", "quantity": 1, "price": Decimal("4.10")},
         "order_line:2": {"order_id": 7, "sku": "A-1", "quantity": 2, "price": Decimal("29.90")},
+        "order:6": {"shop": "web", "created_at": day - timedelta(days=9)},
+        "order_line:3": {"order_id": 6, "sku": "B-2", "quantity": 56, "price": Decimal("4.10")},
+        "order_line:4": {"order_id": 6, "sku": "A-1", "quantity": 14, "price": Decimal("29.90")},
+        "calendar:today": {"day": day.date()},
         "channel:outlet": {"factor": Decimal("0.85")},
     })  # fmt: skip
     lines = [{"sku": "A-1", "quantity": 2}, {"sku": "B-2", "quantity": 1}]
@@ -272,9 +279,12 @@ def test_the_examples_of_the_guide(hub, systems):
         "product_page:A-1": json.loads(fenced(GUIDE, "json")[0]),
         "order_view:7": {"id": "7", "shop": "web", "lines": lines},
         "daily_sales:2026-03-01/web": {"day": "2026-03-01", "shop": "web", "orders": 1, "revenue": Decimal("63.90")},
+        "units_by_day:B-2/2026-02-20": {"sku": "B-2", "day": "2026-02-20", "units": 56},
+        "unusual_sales:A-1": {"sku": "A-1", "today": 2, "usual": 0.5},
         "channel_price:A-1/outlet": {"sku": "A-1", "channel": "outlet", "price": Decimal("25.42")},
     }
     until(lambda: {key: node.get(key) for key in expected} == expected)
+    until(lambda: "unusual_sales:B-2" not in node)
     for quantity, requests in ((2, 1), (1, 1), (9, 1), (0, 2)):
         node.map("stock:1").update({"quantity": quantity})
         until(lambda quantity=quantity: node.get("product_page:A-1")["stock"] == quantity + 3)
