@@ -2,6 +2,8 @@
 
 cdef enum:
     FIELD_NAMES = 512  # slots; a power of two
+    LISTED_MAX = 128  # keys of one `items_read`, which holds the lock
+    LISTED_BYTES_MAX = 262144
     KEPT_VALUE_MAX = 1024  # largest register row, in bytes, whose decoded value is cached
 
 cdef tuple IMMUTABLE = (str, int, float, bool, bytes, type(None))
@@ -76,6 +78,62 @@ def maps_read(Writer writer not None, str bucket not None, list keys not None):
         value = DECLINED if packed is None else map_value(writer, rows_under(packed, <const unsigned char*>b"m", 1), 1)
         found.append(None if value is DECLINED else value)
     return found
+
+
+def items_read(
+    Writer writer not None, BucketState bucket not None, bytes low not None, bytes high not None, list recent not None,
+    type item not None, dict type_names not None,
+):
+    cdef ObjectCache objects = bucket.objects
+    cdef list found = []
+    cdef Py_ssize_t count, at = 0, room = LISTED_BYTES_MAX
+    cdef bytes start = low.partition(b"\0")[0], head, packed, code, prefix
+    cdef bint large = False, in_memory = False
+    if not issubclass(item, tuple):
+        raise TypeError("item must be a subclass of tuple")
+    if objects.loading or bucket.damaged or writer.forks != FORKS:
+        return found, low
+    objects.loading = True
+    try:
+        for count in range(LISTED_MAX):
+            while at < PyList_GET_SIZE(recent) and compare_keys(<bytes?>recent[at], start) < 0:
+                at += 1
+            head = objects.first_head(bucket, start, count > 0)
+            if at < PyList_GET_SIZE(recent) and (head is None or compare_keys(<bytes>recent[at], head) < 0):
+                head = (<bytes>recent[at])[: name_size(<bytes>recent[at])]
+            if head is None or compare_keys(head, high) >= 0:
+                return found, high
+            name = name_of(head)
+            if name is None or compare_keys(head, start) < 0 or (bucket.expiring and name in bucket.expiring):
+                break
+            packed = objects.load(bucket, head, &large, &in_memory, True)
+            value = DECLINED if packed is None else field_value(writer, walk_rows(packed), 0)
+            if value is DECLINED:
+                break
+            if value is not INVISIBLE:
+                code = first_live_code(walk_rows(packed))
+                prefix = head + code
+                if compare_keys(prefix, high) >= 0:
+                    return found, high
+                if compare_keys(prefix, low) >= 0:
+                    found.append(tuple.__new__(item, (name, type_names[code], value)))
+            start = head[: PyBytes_GET_SIZE(head) - 1] + b"\x01"
+            room -= PyBytes_GET_SIZE(packed)
+            if room <= 0:
+                break
+    except objects.table_error:  # the slow path hits the error again and reports it
+        pass
+    finally:
+        objects.loading = False
+    return found, max(low, start)
+
+
+cdef bytes first_live_code(Rows rows):
+    """Return the type byte of the first live row of a key."""
+    while next_row(&rows):
+        if is_live_at(rows.image, rows.image_size):
+            return PyBytes_FromStringAndSize(<const char*>rows.tail, 1)
+    return b""
 
 
 cdef object read_field(HandleState handle, field):

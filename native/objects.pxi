@@ -329,10 +329,10 @@ cdef class ObjectCache:
             self.loading = False
         return packed
 
-    cdef bytes load(self, BucketState bucket, bytes head, bint* large, bint* recent):
+    cdef bytes load(self, BucketState bucket, bytes head, bint* large, bint* recent, bint positioned=False):
         """Merge a key's rows from the memtables and the table. None: too large, a long row key, or corruption.
 
-        `recent` receives whether the memtables have any of them.
+        `recent` receives whether the memtables have any of them. With `positioned`, see `first_head`.
         """
         if self.is_new(bucket, head):
             return b""
@@ -353,7 +353,7 @@ cdef class ObjectCache:
         merge.taken = merge.count = 0
         merge.large = False
         try:
-            if bucket.table_dirty and not self.merge_table(bucket, head, keys, &merge):
+            if bucket.table_dirty and not self.merge_table(bucket, head, keys, &merge, positioned):
                 large[0] = merge.large
                 return None
             merge_layers(bucket, keys, NULL, 0, &merge)
@@ -362,17 +362,13 @@ cdef class ObjectCache:
         finally:
             close_buffer(&merge.out)
 
-    cdef int merge_table(self, BucketState bucket, bytes head, list keys, Merge* merge) except -1:
+    cdef int merge_table(self, BucketState bucket, bytes head, list keys, Merge* merge, bint positioned) except -1:
         """Merge the table's rows with the memtables' `keys`, up to the table's last row. False: cannot be cached."""
         cdef bytes start = PyBytes_FromStringAndSize(NULL, PREFIX + merge.skip), key, value
         cdef Py_ssize_t skip = PREFIX + merge.skip
         big32(<unsigned char*>PyBytes_AS_STRING(start), <uint32_t>bucket.number)
         memcpy(PyBytes_AS_STRING(start) + PREFIX, text_of(head), merge.skip)
-        snapshot = (<object>bucket)._snapshot()
-        if snapshot is not self.snapshot:
-            self.cursor = self.open_cursor(snapshot)
-            self.snapshot = snapshot
-        if not self.cursor.set_range(start):
+        if not (positioned and type(self.cursor) is BlockCursor) and not self.seek(bucket, start):
             return True
         if type(self.cursor) is BlockCursor:
             return merge_blocks(bucket, <BlockCursor>self.cursor, start, keys, merge)
@@ -382,6 +378,38 @@ cdef class ObjectCache:
             if not merge_stored(bucket, block_text(key), block_text(value), keys, merge):
                 return False
         return True
+
+    cdef bint seek(self, BucketState bucket, bytes start) except -1:
+        """Move the cursor to the table's first entry from `start` on, and return whether there is one."""
+        snapshot = (<object>bucket)._snapshot()
+        if snapshot is not self.snapshot:
+            self.cursor = self.open_cursor(snapshot)
+            self.snapshot = snapshot
+        return self.cursor.set_range(start)
+
+    cdef bytes first_head(self, BucketState bucket, bytes low, bint positioned):
+        """Return the name, with its NUL, of the bucket's first key in the table from `low` on; or None.
+
+        It leaves a BlockCursor at that key, and `load` leaves it after the key that it has read. So a listing that keeps
+        `loading` set passes `positioned` to both, and seeks only once.
+        """
+        cdef unsigned char[PREFIX] number
+        cdef bytes key
+        if not bucket.table_dirty:
+            return None
+        big32(number, <uint32_t>bucket.number)
+        if not (positioned and type(self.cursor) is BlockCursor):
+            if not self.seek(bucket, PyBytes_FromStringAndSize(<const char*>number, PREFIX) + low):
+                return None
+        if type(self.cursor) is not BlockCursor:
+            key = next(iter(self.cursor.iternext()))[0]
+        elif (<BlockCursor>self.cursor).current():
+            key = (<BlockCursor>self.cursor).full_key()
+        else:
+            return None
+        if not starts_with(text_of(key), PyBytes_GET_SIZE(key), number, PREFIX):
+            return None
+        return key[PREFIX : PREFIX + strlen(PyBytes_AS_STRING(key) + PREFIX) + 1]
 
     # -- eviction
 

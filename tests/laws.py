@@ -24,7 +24,7 @@ STATEFUL |= {"block_head", "blocks_merge"}  # test_blocks.py
 STATEFUL |= {"entries_pack", "entries_unpack"}  # test_table.py
 STATEFUL |= {"keys_between"}  # test_memtable.py
 STATEFUL |= {"batch_records", "batch_registers"}  # test_bulk_in_batches.py
-STATEFUL |= {"maps_read", "registers_read"}  # test_fast_paths.py, test_extensions.py
+STATEFUL |= {"items_read", "maps_read", "registers_read"}  # test_ranges.py, test_fast_paths.py, test_extensions.py
 BULK = {
     "cells_gather",
     "cells_step",

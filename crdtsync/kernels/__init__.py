@@ -86,7 +86,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.digest import rows_digest
     from crdtsync.kernels.pure.drafts import Draft
     from crdtsync.kernels.pure.entries import Entries
-    from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value, maps_read
+    from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value, items_read, maps_read
     from crdtsync.kernels.pure.fast_write import GCounterBase, PNCounterBase, Signal, Writer, wall_ms
     from crdtsync.kernels.pure.feed import PrefixFilter
     from crdtsync.kernels.pure.handles import Handles, Places, fast_handle, fast_set
@@ -181,6 +181,7 @@ else:
         fast_set,
         fast_value,
         images_of,
+        items_read,
         keys_between,
         keys_named,
         keys_pack,
@@ -327,6 +328,7 @@ __all__ = [
     "fast_set",
     "fast_value",
     "images_of",
+    "items_read",
     "keys_between",
     "keys_named",
     "keys_pack",

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.handles import Item
-from crdtsync.kernels import PrefixFilter, maps_read, row_dead
+from crdtsync.kernels import PrefixFilter, items_read, maps_read, row_dead
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Object = tuple[bytes, list[Row]]  # the prefix of its row keys, and its rows
+TYPE_NAMES = {code: info.name for code, info in TYPES.items()}
+FEW = 32  # objects from the kernel, below which the slow path goes on for a slice
 FIRST, END = b"\x01", b"\xff"  # the row keys of every key are between these; UTF-8 has no 0xFF
 
 
@@ -86,6 +89,31 @@ class Listing:
         return [each for each in found if _exists(each[1])], rest
 
     def _items(self, low: bytes, high: bytes) -> tuple[Iterable[Item], bytes]:
+        items, rest = self._compiled_items(low, high)
+        if len(items) >= FEW or rest >= high:
+            return items, rest
+        others, rest = self._any_items(rest, high)
+        return chain(items, others), rest
+
+    def _compiled_items(self, low: bytes, high: bytes) -> tuple[list[Item], bytes]:
+        """Like `_any_items`, but stop before an object that the kernel does not read, even if it is the first."""
+        store = self._local.store
+        with store.lock:
+            self._local.read(self._name)
+            bucket = store.buckets.get(self._name)
+            if bucket is None:
+                return [], high
+            recent: list[bytes] = []
+            for layer in (bucket.frozen, bucket.active):
+                if layer is not None and layer.rows:
+                    found = list(islice(layer.keys(low, high), SLICE))
+                    high = keys.name_of(found[-1]) if len(found) == SLICE else high
+                    recent += found
+            if high <= low:
+                return [], low
+            return items_read(store.core.writer, bucket, low, high, sorted(recent), Item, TYPE_NAMES)
+
+    def _any_items(self, low: bytes, high: bytes) -> tuple[Iterable[Item], bytes]:
         found, rest = self._grouped(low, high)
         names = [head[:-2].decode() for head, _ in found if head.endswith(keys.MAP)]
         maps = dict(zip(names, maps_read(self._local.store.core.writer, self._name, names), strict=True))

@@ -92,6 +92,22 @@ def test_the_last_keys_are_found_without_reading_the_others(monkeypatch: pytest.
     assert 0 < sum(read) < 2000
 
 
+def test_the_kernel_lists_what_the_slow_path_lists(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Over many blocks of the table, with newer rows in the memtable and keys of another bucket behind them."""
+    rng = random.Random(5)
+    with crdtsync.open(tmp_path) as node:
+        node.update_many({f"k{number:04}": {"a": number, "b": {"c": "x" * 50}} for number in range(0, 3000, 2)})
+        node.bucket("other").increment_many(["a", "z"])
+    with crdtsync.open(tmp_path) as node:
+        for number in rng.sample(range(3000), 900):
+            key = f"k{number:04}"
+            node.delete(key) if number % 3 else node.map(key).pncounter("n").increment()
+        node.orset("k1000").add(1)
+        found = list(node.items())
+        monkeypatch.setattr(listings, "items_read", lambda writer, bucket, low, *_: ([], low))
+        assert found == list(node.items()) and len(found) > 1000
+
+
 def test_a_bad_end_of_a_range_is_refused(store: Any) -> None:
     with pytest.raises(InvalidKey, match="`stop`"):
         store.items(stop=7)

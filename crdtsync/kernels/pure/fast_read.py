@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -26,6 +27,18 @@ def fast_key(method: F) -> F:
 def maps_read(writer: Any, bucket: str, keys: list[str]) -> list[dict[str, Any] | None]:
     """Return the value of the map under each key, or None for one that needs the slow path."""
     return [None] * len(keys)
+
+
+def items_read(
+    writer: Any, bucket: Any, low: bytes, high: bytes, recent: list[bytes], item: type[T], type_names: dict[bytes, str]
+) -> tuple[list[T], bytes]:
+    """Return the first objects with row keys from `low` to before `high`, and the row key at which the rest begins.
+
+    Each is an `item` of its key, the name of its type byte, and its value. It stops at a key that needs the slow path,
+    and so may return `low`. `recent` has the range's row keys in the memtables, in order. Needs the store's lock, and
+    adds nothing to the object cache.
+    """
+    return [], low
 
 
 def fast_field(method: F) -> F:
