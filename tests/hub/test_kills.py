@@ -28,6 +28,7 @@ from tests.system.integration.waiting import until
 SOLD = [f"S{number}" for number in range(5)]
 OPENING_STOCK = 100_000
 TILL_SECRET = "the till signs with this"
+QUICK_POLLS = {"poll_interval": "1s", "overlap": "2s"}  # a level that a kill leaves in doubt waits for the overlap
 PRODUCTS = "CREATE TABLE products (sku text PRIMARY KEY, title text, price text, stock integer)"
 RECEIPTS = "CREATE TABLE receipts (id integer PRIMARY KEY, sku text, amount integer)"
 HUB_FILE = """
@@ -243,7 +244,7 @@ def started(folder, erp, copy, seed):
     """A hub process and its traffic, once the systems agree.  They must agree again at the end."""
     port = free_port()
     with WooCommerceStandIn() as shop, closing(HubProcess(folder, port)) as hub:
-        tables = {"erp": erp.settings, "shop": shop.settings | {"poll_interval": "1s"}, "copy": copy.settings}
+        tables = {"erp": erp.settings, "shop": shop.settings | QUICK_POLLS, "copy": copy.settings}
         tables = {name: inline(settings) for name, settings in tables.items()}
         text = HUB_FILE.format(port=port, till_secret=TILL_SECRET, copy_options=copy.flow_options, **tables)
         (folder / "hub.toml").write_text(text)

@@ -248,11 +248,11 @@ def test_large_values_cross_nodes(crdtsync_cluster, hub, systems):
     hubs = [hub(file, node=node) for node in nodes]
     until(lambda: [running.roles for running in hubs] == [["erp"], ["copy", "shop"]])
     ready(hubs[1])
-    event = {"data": {"id": "A", "body": body}, "version": 1000}
+    event = {"data": {"id": "A", "body": body}, "version": 0.5}  # before the versions of the shop's log
     assert urllib3.request("POST", f"http://{hubs[0].address}/hooks/shop", json=event, timeout=60).status == 200
     until(lambda: systems["erp"].get("A") == systems["copy"].get("A") == event["data"])
     systems["erp"].delete("A")
-    until(lambda: not systems["copy"].get("A"))
+    until(lambda: not systems["copy"].get("A") and systems["shop"].log and not nodes[1].get("item:A"))
 
 
 class Steps:
