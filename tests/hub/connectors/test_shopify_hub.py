@@ -170,8 +170,8 @@ def test_a_late_webhook_does_not_undo_a_deletion(hub, shop):
     shop.add_product("B", "Bell", 1, 1)
     for index in (0, 2, 1, 3):
         assert post(f"http://{running.address}/hooks/shopify", requests[index].headers, requests[index].body) == 200
-    until(lambda: "product:B" in running.node, SECONDS)
-    assert list(running.node.keys("product:")) == ["product:B"]
+    until(lambda: list(running.node.keys("product:")) == ["product:B"], SECONDS)
+    assert running.node.get("product:A") is None
 
 
 def test_redaction_erases_the_customer_and_orders_but_not_movements(hub, shop):
