@@ -18,7 +18,8 @@ from crdtsync.web.routing import PUBLIC, REQUIRED, Parameter, Route
 
 BODY_BYTES_MAX = 4 * 1024 * 1024
 PUBLIC_BODY_BYTES_MAX = 4096
-BODY_SECONDS = 30
+BODY_SECONDS = 30  # of silence; a body may also take this long in all, plus its time at BODY_RATE_MIN
+BODY_RATE_MIN = 2000  # bytes a second
 QUERY_FIELDS_MAX = 100
 
 
@@ -32,14 +33,18 @@ async def read_body(route: Route, request: Request) -> bytes:
             "Set the header Content-Type: application/json, as `curl --json` does.",
         )  # fmt: skip
     body, most = bytearray(), PUBLIC_BODY_BYTES_MAX if route.rule == PUBLIC else BODY_BYTES_MAX
+    clock = asyncio.get_running_loop().time
+    started = clock()
     try:
-        async with asyncio.timeout(BODY_SECONDS):
+        async with asyncio.timeout(BODY_SECONDS) as timeout:
             async for part in request.stream():
                 body += part
+                timeout.reschedule(min(clock(), started + len(body) / BODY_RATE_MIN) + BODY_SECONDS)
                 if len(body) > most:
                     raise HttpError(413, "BatchTooLarge", f"The body exceeds {most:,} bytes.", "Send less at a time.")
     except (TimeoutError, ClientDisconnect):
-        raise HttpError(408, "BadRequest", f"The body did not arrive within {BODY_SECONDS} seconds.") from None
+        message = f"The body stopped for {BODY_SECONDS} seconds, or came at under {BODY_RATE_MIN:,} bytes a second."
+        raise HttpError(408, "BadRequest", message, "Send less at a time, or try again on a better link.") from None
     try:
         return content_coding.unpack(bytes(body), request.headers.get("content-encoding", ""), most)
     except content_coding.BadBody as error:

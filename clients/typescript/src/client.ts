@@ -70,27 +70,26 @@ export class Client {
     return this.liveStatus.subscribe(listener);
   }
 
-  /** Returns the writes that no node has answered yet, oldest first. */
+  /** Returns the writes that no node has answered yet, or that a node has turned out to lack, oldest first. */
   unsent(): UnsentWrite[] {
-    return this.replica.writes.pending().map(unsentOf);
+    return this.replica.writes.unsent().map(unsentOf);
   }
 
   /** Calls `listener` once for each rejected write that has not been dismissed, now and later. */
   onRejected(listener: (write: RejectedWrite) => void): Unsubscribe {
-    const listeners = new Listeners<RejectedWrite>(); // if it throws for one write, it still gets the others
-    listeners.add(listener);
-    let told = new Set<string>();
-    return this.watchStatus(({ rejected }) => {
-      const fresh = rejected.filter(({ id }) => !told.has(id));
-      told = new Set(rejected.map(({ id }) => id));
-      for (const write of fresh) listeners.emit(write);
-    });
+    return this.onEach(({ rejected }) => rejected, listener);
   }
 
-  /** Deletes a rejected write, once the application has dealt with it. */
+  /** As `onRejected`, for the writes that had no effect because of a newer edit or deletion. */
+  onSuperseded(listener: (write: UnsentWrite) => void): Unsubscribe {
+    return this.onEach(({ superseded }) => superseded, listener);
+  }
+
+  /** Takes a rejected or superseded write off its list, once the application has dealt with it. */
   dismiss(id: string): Promise<void> {
     return this.replica.transact(() => {
       const write = this.replica.writes.get(id);
+      if (write?.outcome.state === "superseded") return new Draft().markWrite(write, { dismissed: true });
       return write?.outcome.state === "rejected" ? new Draft().deleteWrite(write) : new Draft();
     });
   }
@@ -98,8 +97,8 @@ export class Client {
   /** Resolves once every write made so far has been applied or rejected. Offline, that takes until `signal` aborts. */
   flush({ signal }: WaitOptions = {}): Promise<void> {
     const { writes } = this.replica;
-    const waiting = writes.pending();
-    return this.until(() => waiting.every(({ id }) => writes.get(id)?.outcome.state !== "pending"), signal);
+    const waiting = new Set(writes.unsent().map(({ id }) => id));
+    return this.until(() => !writes.unsent().some(({ id }) => waiting.has(id)), signal);
   }
 
   /** Resolves once no write is pending and every subscription is current. */
@@ -136,6 +135,20 @@ export class Client {
       this.replica.notify();
     }
     return this.closing;
+  }
+
+  private onEach<T extends UnsentWrite>(
+    select: (status: Status) => readonly T[],
+    listener: (write: T) => void,
+  ): Unsubscribe {
+    const listeners = new Listeners<T>(); // if it throws for one write, it still gets the others
+    listeners.add(listener);
+    let told = new Set<string>();
+    return this.watchStatus((status) => {
+      const fresh = select(status).filter(({ id }) => !told.has(id));
+      told = new Set(select(status).map(({ id }) => id));
+      for (const write of fresh) listeners.emit(write);
+    });
   }
 
   private async until(done: () => boolean, signal: AbortSignal | undefined): Promise<void> {

@@ -18,7 +18,7 @@ export type RejectedWrite = UnsentWrite & { readonly error: Problem };
 export type Status = {
   /** Whether a node is answering. */
   readonly online: boolean;
-  /** The number of writes, of all tabs, that no node has answered yet. */
+  /** The number of writes, of all tabs, that no node has answered yet, or that a node has turned out to lack. */
   readonly pending: number;
   /** Whether every subscription has caught up with the node and is following it. */
   readonly current: boolean;
@@ -31,6 +31,8 @@ export type Status = {
   readonly withdrawn: readonly Scope[];
   /** They stay, also across restarts, until they are dismissed. */
   readonly rejected: readonly RejectedWrite[];
+  /** The writes that lost to a newer edit or deletion. They stay until they are dismissed, for 30 days at most. */
+  readonly superseded: readonly UnsentWrite[];
   /** Whether this tab holds the connection. */
   readonly leader: boolean;
   /** True after `close()`, and after `logout()` in any tab. */
@@ -44,7 +46,7 @@ export function statusOf(replica: Replica, leadership: Leadership): Status {
   const times = readable.map((subscription) => subscription.syncedAt);
   return {
     online,
-    pending: replica.writes.pending().length,
+    pending: replica.writes.unsent().length,
     current: online && readable.every((subscription) => caughtUp.includes(subscription.id)),
     syncedAt: times.length > 0 && times.every((time) => time !== null) ? Math.min(...times) : null,
     error: leadership.claimError ?? error,
@@ -53,6 +55,7 @@ export function statusOf(replica: Replica, leadership: Leadership): Status {
     rejected: replica.writes
       .all()
       .flatMap((write) => ("error" in write.outcome ? [{ ...unsentOf(write), error: write.outcome.error }] : [])),
+    superseded: replica.writes.superseded().map(unsentOf),
     leader: leadership.leads,
     closed: replica.closed || replica.loggedOut,
   };

@@ -103,13 +103,55 @@ describe("login", () => {
 
   test("a lost role drops only the data that it gave", async (t) => {
     const { world, options, client, bucket } = await shop(t);
+    await Promise.all([bucket.update("cost:1", { note: "Bribe" }), bucket.update("product:1", { name: "Kept" })]);
+    await synced(client);
     await control("remove_role", { role: "login:buyer" });
     await eventually(() => client.status.withdrawn, [{ bucket: "default", prefix: "cost:" }]);
     await Promise.all([bucket.update("cost:1", { cents: 1 }), bucket.update("product:1", { name: "Green tea" })]);
     await synced(client);
     assert.deepEqual(bucket.list(), [{ key: "product:1", value: { name: "Green tea" } }]);
     assert.deepEqual([client.status.rejected.length, await world.read("product:1")], [1, { name: "Green tea" }]);
-    assert.doesNotMatch(await dump(options.storage, "anna"), /Acme/);
+    assert.doesNotMatch(await dump(options.storage, "anna"), /Acme|Bribe/);
+    assert.match(await dump(options.storage, "anna"), /Kept/);
+  });
+
+  test("a role that was lost while offline takes its part of a wider subscription along", async (t) => {
+    const { world, options, client: first } = await shop(t);
+    await first.logout();
+    const client = await world.openSynced({ ...options, subscriptions: [{}] });
+    await client.bucket().update("cost:1", { note: "Bribe" });
+    await client.bucket().update("product:1", { name: "Kept" });
+    await client.bucket().update("product:1", { name: "Tea" });
+    await synced(client);
+    await world.goOffline(client);
+    await control("remove_role", { role: "login:buyer" });
+    world.link.mend();
+    await synced(client);
+    assert.doesNotMatch(await dump(options.storage, "anna"), /Acme|Bribe/);
+    assert.match(await dump(options.storage, "anna"), /Kept/);
+  });
+
+  test("logging out keeps answered writes that a node turns out to lack, also after a restart", async (t) => {
+    const world = await World.start(t, { size: 2 });
+    const storage = memoryStorage();
+    const client = await world.openSynced({ storage });
+    await control("partition");
+    const id = await client.bucket().increment("n", 3);
+    await synced(client);
+    world.links[1].intercept = ({ route }) => (route === "upload" ? { status: 503, body: "" } : undefined);
+    world.link.cut();
+    await eventually(() => world.links[1].requests("upload").length > 0);
+    await assert.rejects(client.logout(), { name: "UnsentWrites" });
+    await client.close();
+    world.links[1].cut();
+    const again = await world.open({ storage });
+    assert.deepEqual([again.pending, again.unsent()[0]?.id], [1, id]);
+    await assert.rejects(again.logout(), { name: "UnsentWrites" });
+    world.links[1].intercept = undefined;
+    world.links[1].mend();
+    await again.flush();
+    await again.logout();
+    assert.equal(await world.read("n", 1), 3);
   });
 
   test("another user on the device neither sees nor sends the first one's data", async (t) => {

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { memoryStorage } from "../src/index.js";
@@ -122,12 +123,63 @@ describe("a bad network", () => {
   test("a batch that takes longer to arrive than a node waits is split up", async (t) => {
     const world = await World.start(t);
     const client = await world.openSynced();
-    const error = { name: "BadRequest", message: "The body did not arrive within 30 seconds.", hint: "" };
+    const error = { name: "BadRequest", message: "The body stopped for 30 seconds.", hint: "" };
     const tooSlow = { status: 408, body: JSON.stringify({ error }), type: "application/json" };
     world.link.intercept = ({ body }) => (body.length > 1000 ? tooSlow : undefined);
     await Promise.all(Array.from({ length: 20 }, () => client.bucket().increment("n")));
     await eventually(() => client.pending === 0 || world.link.requests("upload").length > 30);
     assert.deepEqual([client.pending, await world.read("n")], [0, 20]);
+  });
+
+  test("a single write that takes longer than the timeout gets more time", async (t) => {
+    const world = await World.start(t);
+    const slow = async (url: string, request: RequestInit) => {
+      if (String(request.body).length > 100_000) await sleep(500);
+      return fetch(url, request);
+    };
+    const client = await world.open({ fetch: slow, timeout: 300, subscriptions: [] });
+    await client.bucket().set("photo", "x".repeat(100_000));
+    await eventually(() => client.pending, 0);
+    assert.equal(await world.read("photo"), "x".repeat(100_000));
+  });
+
+  test("a new copy that takes longer than the timeout gets more time when polling", async (t) => {
+    const world = await World.start(t);
+    const whole = async (url: string, request: RequestInit) => {
+      const response = await fetch(url, request);
+      const text = await response.text();
+      if (text.includes('"foreign"')) await sleep(500);
+      return new Response(text, response);
+    };
+    const client = await world.openSynced({ fetch: whole, poll: 20, timeout: 300 });
+    await world.goOffline(client);
+    [world.link.node = ""] = await control<string[]>("start", { size: 1, login: false, settings: {} });
+    await world.api("PUT", "keys/new", "2");
+    world.link.mend();
+    await eventually(() => client.bucket().get("new"), 2);
+  });
+
+  test("a device polls while the nodes have no room for its stream", async (t) => {
+    const world = await World.start(t);
+    await control("limit_streams", { most: 1 });
+    const first = await world.openSynced();
+    const client = await world.openSynced();
+    const states = new Set<boolean>();
+    client.watchStatus(({ online, error }) => states.add(online && !error));
+    await first.bucket().increment("n");
+    await eventually(() => client.bucket().get("n"), 1);
+    assert.deepEqual([...states], [true]);
+    await first.close();
+    const stream = { device: "third", subscriptions: [{ id: "s" }] };
+    const request = { method: "POST", body: JSON.stringify(stream), headers: { "Content-Type": "application/json" } };
+    const polls = () => world.link.requests("feed").filter(({ body }) => body.includes('"follow":false')).length;
+    await eventually(async () => {
+      const before = polls();
+      const response = await fetch(`${world.link.node}/api/v1/sync/feed`, request);
+      await response.body?.cancel();
+      await sleep(200);
+      return [response.status, polls() - before, world.link.openFeeds];
+    }, [503, 0, 1]);
   });
 
   test("a bucket that cannot be written holds up no other", async (t) => {

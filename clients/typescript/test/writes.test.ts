@@ -150,6 +150,30 @@ describe("writes", () => {
     assert.deepEqual(again.status.rejected, []);
   });
 
+  test("that lose to a newer edit are reported, also if the first response is lost", async (t) => {
+    const world = await World.start(t);
+    const storage = memoryStorage();
+    const client = await world.openSynced({ storage });
+    const told: string[] = [];
+    client.onSuperseded(({ id }) => told.push(id));
+    await world.goOffline(client);
+    const id = await client.bucket().update("product", { name: "Old" });
+    await eventually(() => Date.now() > (client.unsent()[0]?.time ?? 0) + 1);
+    await client.bucket().increment("n");
+    await world.api("PATCH", "keys/product", { name: "New" });
+    world.link.lose.add("upload");
+    world.link.mend();
+    await eventually(() => world.link.requests("upload").length > 1);
+    world.link.lose.clear();
+    await synced(client);
+    assert.deepEqual([told, client.status.rejected], [[id], []]);
+    await client.close();
+    const again = await world.open({ storage });
+    assert.deepEqual(again.status.superseded[0]?.operations[0]?.value, { name: "Old" });
+    await again.dismiss(id);
+    assert.deepEqual(again.status.superseded, []);
+  });
+
   test("that are refused together all reach a listener that throws", async (t) => {
     const world = await World.start(t);
     await world.api("POST", "keys/counter", { op: "pncounter.add", value: 7 });
@@ -189,6 +213,7 @@ describe("writes", () => {
     await assert.rejects(bucket.increment("n", 0.5), { name: "InvalidValue" });
     await assert.rejects(bucket.set("", 1), { name: "InvalidKey" });
     await assert.rejects(bucket.set("n", "x".repeat(5 << 20)), { name: "ValueTooLarge" });
+    await assert.rejects(bucket.set("n", "茶".repeat(3 << 19)), { name: "ValueTooLarge" });
     await assert.rejects(
       bucket.batch(async (batch) => batch.increment("n")),
       { name: "BatchMisuse" },

@@ -1,6 +1,7 @@
 """Applies the writes that a light client uploads. Each is one transaction, which also advances the sender's receipt.
 
-A write whose number the receipt covers is not applied again. A refusal is stored too, so a retry gets the same answer.
+A write whose number the receipt covers is not applied again. A refusal is stored too, so a retry gets the same answer,
+and so is the fact that a write was superseded.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ REFUSING = (
 )
 DEVICES_MAX = 10_000  # receipts of one user in one bucket
 REFUSALS_MAX = 1000  # stored for one sender; an upload has no more writes than this
+SUPERSEDED = "Superseded"  # the name of the stored refusal that stands for that outcome
 TEXT_BYTES = 800  # of a stored message or hint
 
 
@@ -119,7 +121,13 @@ class Intake:
         ran = [dated.run(operation, operation[1].name in write.existing) for operation in write.operations]
         self._trace(txn, write, Trace(self._store.core.now_ms(), False, dated.steps, dated.dots))
         self._advance(txn, write, replace(receipt, dated_us=dated.at_us, raised_ms=dated.raised_ms))
-        return Outcome(write.number, "superseded" if ran and not any(ran) else "applied")
+        if any(ran) or not ran:
+            return Outcome(write.number, "applied")
+        self._remember(txn, write, Refusal(SUPERSEDED, "", "", self._store.core.now_ms()))
+        return Outcome(write.number, "superseded")
+
+    def _remember(self, txn: Txn, write: Write, refusal: Refusal) -> None:
+        put_value(txn, REFUSALS + self._sender + uploads.number_bytes(write.number), uploads.encode(refusal))
 
     def _trace(self, txn: StoreTxn, write: Write, trace: Trace) -> None:
         if not self._store.identity.cluster() or not (trace.steps or trace.dots):  # only a peer can repeat a write
@@ -162,6 +170,8 @@ class Intake:
                 return self._refusal(write, error)
             refusals = uploads.read(rows.get(REFUSALS + self._sender + uploads.number_bytes(write.number)), Refusal)
             if refusals and first_live(rows, uploads.traces_of(self._sender, write.number)) is None:
+                if refusals[0].name == SUPERSEDED:
+                    return Outcome(write.number, "superseded")
                 return Outcome(write.number, "refused", refusals[0])
             return Outcome(write.number, "applied")
 
@@ -170,7 +180,7 @@ class Intake:
             return repeat
         outcome = self._refusal(write, error)
         assert outcome.refusal is not None
-        put_value(txn, REFUSALS + self._sender + uploads.number_bytes(write.number), uploads.encode(outcome.refusal))
+        self._remember(txn, write, outcome.refusal)
         self._advance(txn, write, self._receipt())
         return outcome
 

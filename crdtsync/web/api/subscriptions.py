@@ -25,6 +25,7 @@ from crdtsync.web.failures import bad_request, describe
 from crdtsync.web.routing import Routes
 
 SUBSCRIPTIONS_MAX = 64
+POLLS_MAX = 64  # beyond STREAMS_MAX, so that devices for which no stream is left can poll
 CATCH_UP_SECONDS = 1.0  # that a node waits for what the client has seen elsewhere, before it starts a new copy
 RETRY_SECONDS = 0.005  # between rounds while there is work, but nothing to send
 
@@ -60,8 +61,10 @@ async def follow_subscriptions(call: Call, body: Subscriptions) -> StreamingResp
     if len(set(names)) < len(names) or not all(name.isprintable() for name in names):
         raise bad_request("Each subscription needs an `id` of its own, of printable characters.")
     sender = sender_for(call, body.device)
-    if len(call.context.streams) >= STREAMS_MAX:
-        raise ServerBusy(f"{STREAMS_MAX} change feeds are open already.", hint="Close one, or use another node.")
+    most = STREAMS_MAX if body.follow else STREAMS_MAX + POLLS_MAX
+    if len(call.context.streams) >= most:
+        hint = "Use another node, or poll with `follow`: false." if body.follow else "Try again in a moment."
+        raise ServerBusy(f"{most} change feeds are open already.", hint=hint)
     return SubscriptionFeed(call, body, sender)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from crdtsync.access.policy import Rule
 from crdtsync.datatypes import uploads
 from crdtsync.kernels import row_dead
 from crdtsync.node.light import intake, upkeep
+from crdtsync.web import arguments
 from tests.system.integration.waiting import until
 from tests.web.light.device import Device, now_ms, op
 from tests.web.light.servers import PATIENCE, Servers, contents, rows
@@ -177,6 +179,31 @@ def test_an_old_edit_loses_field_by_field_and_the_feed_has_its_time(node: Node, 
     change = watcher.next(0)
     assert change is not None
     assert (change.time_ms, change.time_exact) == (then, True)
+
+
+def test_a_retry_learns_that_its_write_was_superseded(node: Node, api: httpx.Client) -> None:
+    device = Device()
+    node.map("p")["name"] = "new"
+    device.write(op("map.update", "p", {"name": "old"}), at=now_ms() - HOUR)
+    device.upload(api, lose=True)
+    assert device.upload(api) == ["superseded"]
+
+
+def test_a_slow_body_is_awaited_for_as_long_as_it_keeps_coming(
+    api: httpx.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(arguments, "BODY_SECONDS", 1)
+
+    def upload(padding: int) -> int:
+        def parts() -> Iterator[bytes]:
+            for _ in range(12):
+                yield b" " * padding
+                time.sleep(0.1)
+            yield b'{"device": "d", "writes": []}'
+
+        return api.post("sync/upload", content=parts(), headers={"Content-Type": "application/json"}).status_code
+
+    assert [upload(10_000), upload(1)] == [200, 408]
 
 
 def test_confirming_a_value_beats_an_edit_from_before_that(node: Node, api: httpx.Client) -> None:

@@ -15,7 +15,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from jwt.algorithms import OKPAlgorithm, RSAAlgorithm
 
-from crdtsync.access import key_set
+from crdtsync.access import audit, key_set
 from crdtsync.access.policy import Rule
 from crdtsync.errors import ConfigError, ProviderUnavailable
 from tests.system.integration.waiting import until
@@ -149,6 +149,16 @@ def test_unknown_keys_do_not_flood_the_provider(unserved: Shops, monkeypatch) ->
         unserved.provider.rotate()
         assert "not in login_keys" in error_of(unserved.clerk().get("keys"))[2]
     assert unserved.provider.fetches == 1
+
+
+def test_strangers_get_no_large_body_read_and_few_audit_entries(shops: Shops, monkeypatch) -> None:
+    monkeypatch.setattr(audit, "WINDOW", 3600)
+    too_large = {"token": "x" * 5000}
+    assert shops.client().post("session", json=too_large).status_code == 413
+    for token in ("", "crdtsync_unknown", "a.b.c", shops.token()[:-8] + "A" * 8):
+        stranger = shops.client(token)
+        assert {stranger.post("sync/upload", json=too_large).status_code for _ in range(5)} == {401}
+    assert len(shops.guard.audit.tail(outcome="denied")) == audit.BURST["denied"]
 
 
 def test_an_outage_is_not_a_bad_token_and_known_keys_outlast_it(unserved: Shops, monkeypatch) -> None:

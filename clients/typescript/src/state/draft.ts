@@ -34,6 +34,11 @@ export class Draft {
     return this.set(entryKey("write", write.id), JSON.stringify({ ...write, operations: undefined }));
   }
 
+  /** Changes the flags of an answered write. */
+  markWrite(write: Write, flags: { lost?: boolean; dismissed?: boolean }): this {
+    return "answeredAt" in write.outcome ? this.setWrite({ ...write, outcome: { ...write.outcome, ...flags } }) : this;
+  }
+
   deleteWrite({ id }: Write): this {
     return this.set(entryKey("write", id), null);
   }

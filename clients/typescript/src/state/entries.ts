@@ -74,11 +74,18 @@ export type Operation = {
 
 /**
  * A write is `pending` until a node answers. An `applied` one is kept, because a node that is restored from a backup
- * needs it again. So is a `superseded` one, which lost to a newer edit and no longer shows.
+ * needs it again. So is a `superseded` one, which lost to a newer edit and no longer shows. Either is `lost` from the
+ * moment that a node is known to lack it until a node answers again.
  */
 export type Outcome =
   | { readonly state: "pending" }
-  | { readonly state: "applied" | "superseded"; readonly answeredAt: number }
+  | {
+      readonly state: "applied" | "superseded";
+      readonly answeredAt: number;
+      readonly lost?: boolean;
+      /** The application has dealt with the superseded write. */
+      readonly dismissed?: boolean;
+    }
   | { readonly state: "rejected"; readonly error: Problem };
 
 export type Write = {

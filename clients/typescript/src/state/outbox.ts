@@ -3,13 +3,14 @@
 import { CrdtsyncError } from "../errors.js";
 import { randomId } from "../ids.js";
 import { parse } from "../values/parse.js";
+import { byteLength } from "../values/text.js";
 import { Draft } from "./draft.js";
 import type { Operation, Write } from "./entries.js";
 import type { Replica } from "./replica.js";
 import { View } from "./view.js";
 import { NOT_YET_STORED } from "./writes.js";
 
-const WRITE_LENGTH_MAX = 4 * 1024 * 1024; // a node takes no larger request
+const WRITE_BYTES_MAX = 4 * 1024 * 1024 - 1024; // a node takes a request of 4 MiB, which also names the write
 
 /** A write that waits for its commit. `madeAt` is by the device's clock. */
 type Staged = { readonly write: Write; readonly madeAt: number };
@@ -46,7 +47,7 @@ export class Outbox {
   }
 
   private checkRoom(json: string): void {
-    if (json.length > WRITE_LENGTH_MAX) {
+    if (byteLength(json) > WRITE_BYTES_MAX) {
       throw new CrdtsyncError("ValueTooLarge", "A write is larger than 4 MiB.", "Split it into several writes.");
     }
     const { writes } = this.replica;

@@ -3,8 +3,9 @@
 import { CrdtsyncError } from "../errors.js";
 import { randomId } from "../ids.js";
 import type { Scope } from "../options.js";
+import { byteLength } from "../values/text.js";
 import { Draft } from "./draft.js";
-import type { Subscription } from "./entries.js";
+import type { Operation, Subscription } from "./entries.js";
 import type { Replica } from "./replica.js";
 
 const SUBSCRIPTIONS_MAX = 64; // of one feed
@@ -17,7 +18,7 @@ export function scopeOf({ bucket = "default", prefix = "" }: Partial<Scope>): Sc
 
 function checkedName(what: string, name: string, least: number, most: number): string {
   if (typeof name === "string" && !name.includes("\0") && !/\p{Surrogate}/u.test(name)) {
-    const bytes = encodeURIComponent(name).replace(/%../g, "%").length;
+    const bytes = byteLength(name);
     if (least <= bytes && bytes <= most) return name;
   }
   const hint = `Give text of ${least} to ${most} bytes of UTF-8, without NUL.`;
@@ -48,20 +49,27 @@ export function unsubscribe(replica: Replica, scope: Scope): Promise<void> {
   });
 }
 
-/** Drops a subscription's data. The subscription stays, so the data returns if access does. */
+/** Drops a subscription's data and delivered writes. The subscription stays, so the data returns if access does. */
 export function withdraw(replica: Replica, subscription: Subscription, draft: Draft): void {
+  dropDelivered(replica, subscription, draft);
   if (subscription.withdrawn) return;
   draft.deleteObjects(subscription, replica.copyOf(subscription).all());
   draft.setSubscription({ ...subscription, ...NO_COPY, withdrawn: true });
 }
 
-/** Drops all data, including the writes that nodes have accepted. */
+/** Drops the delivered writes that touch a key of the scope, apart from the keys that are still `readable`. */
+export function dropDelivered(replica: Replica, scope: Scope, draft: Draft, readable?: ReadonlySet<string>): void {
+  const hidden = ({ key }: Operation) => key.startsWith(scope.prefix) && !readable?.has(key);
+  for (const write of replica.writes.delivered()) {
+    if (write.bucket === scope.bucket && write.operations.some(hidden)) draft.deleteWrite(write);
+  }
+}
+
+/** Drops all data, including the delivered writes. */
 export function withdrawAll(replica: Replica): Draft {
   const draft = new Draft();
   for (const subscription of replica.subscriptions.values()) withdraw(replica, subscription, draft);
-  for (const write of replica.writes.all()) {
-    if ("answeredAt" in write.outcome) draft.deleteWrite(write);
-  }
+  for (const write of replica.writes.delivered()) draft.deleteWrite(write);
   return draft;
 }
 

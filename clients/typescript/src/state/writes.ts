@@ -19,6 +19,20 @@ export class Writes {
     return this.all().filter((write) => write.outcome.state === "pending");
   }
 
+  unsent(): Write[] {
+    return this.all().filter(isUnsent);
+  }
+
+  /** Returns the answered writes that no node is known to lack. They are kept in case one does. */
+  delivered(): Write[] {
+    return this.all().filter((write) => "answeredAt" in write.outcome && !isUnsent(write));
+  }
+
+  /** Returns those that the application has not dismissed. */
+  superseded(): Write[] {
+    return this.all().filter(({ outcome }) => outcome.state === "superseded" && !outcome.dismissed);
+  }
+
   rejected(): Write[] {
     return this.all().filter((write) => write.outcome.state === "rejected");
   }
@@ -54,6 +68,11 @@ export class Writes {
 }
 
 export const NOT_YET_STORED = Number.POSITIVE_INFINITY;
+
+/** Returns whether a write waits for a node: for its first answer, or because a node has lost it. */
+export function isUnsent({ outcome }: Write): boolean {
+  return outcome.state === "pending" || ("answeredAt" in outcome && outcome.lost === true);
+}
 
 function inOrder(writes: Write[]): Write[] {
   return writes.sort((a, b) => (a.seq === b.seq ? 0 : a.seq - b.seq));

@@ -17,10 +17,15 @@ export class Download {
   private position: string | null = null;
   applied: number | null = null;
 
-  constructor(private readonly full: boolean) {}
+  /** `reset` is the node's reason for a full copy, or null if the pages are changes. */
+  constructor(readonly reset: string | null) {}
 
   get complete(): boolean {
     return this.position !== null;
+  }
+
+  keys(): Set<string> {
+    return new Set(this.objects.map(({ key }) => key));
   }
 
   add(page: Page): void {
@@ -33,7 +38,7 @@ export class Download {
     const applied = this.applied ?? subscription.applied;
     // A deleted object is kept while it says more than the subscription about which writes have been applied.
     const obsolete = (object: StoredObject) => object.deleted === true && object.applied <= applied;
-    draft.deleteObjects(subscription, this.full ? copy.all() : copy.deleted().filter(obsolete));
+    draft.deleteObjects(subscription, this.reset !== null ? copy.all() : copy.deleted().filter(obsolete));
     for (const object of this.objects) {
       if (obsolete(object)) draft.deleteObjects(subscription, [object]);
       else draft.setObject(subscription, object);

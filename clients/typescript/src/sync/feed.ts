@@ -11,10 +11,14 @@ import { readEvents } from "./events.js";
 import type { Exchange } from "./exchange.js";
 import { isNamed, NodeError, unreachable } from "./failures.js";
 import type { Nodes } from "./nodes.js";
-import { Receiver } from "./receiver.js";
+import { Patience } from "./patience.js";
+import { deliveredIds, Receiver } from "./receiver.js";
 
 const HEARTBEAT_SECONDS_MAX = 300;
-const POLL_TIMEOUT = 300_000; // without streaming, a whole copy arrives as one step
+// Without streaming, a whole copy arrives as one step. Only of the first one does the client know beforehand.
+const FIRST_COPY_TIMEOUT = 300_000;
+const POLL_TIMEOUT_MAX = 1_200_000;
+const CROWDED_POLL = 5000; // between requests for changes while no node has room for a stream
 
 export class Feed {
   connection = DISCONNECTED;
@@ -25,7 +29,10 @@ export class Feed {
   /** For subscriptions that a working stream lacks. A withdrawn one may stay so for good, so these pauses grow longer. */
   private readonly partialBackoff: Backoff;
   private readonly interruptions = new Listeners();
+  private readonly patience = new Patience();
   private stream = new AbortController();
+  /** How often nodes have had no room for a stream since the last one. */
+  private turnedAway = 0;
 
   constructor(
     private readonly replica: Replica,
@@ -68,44 +75,67 @@ export class Feed {
       return sleep(Number.POSITIVE_INFINITY, stream);
     }
     try {
-      await this.nodes.attempt(stream, (exchange) => this.follow(exchange, stream));
-      await sleep(this.settings.poll, stream);
+      await this.nodes.attempt(stream, (exchange) => this.connect(exchange, stream));
+      await sleep(this.pause(), stream);
     } catch (error) {
       if (stream.aborted) return;
       if (!(error instanceof PartlyServed)) {
         const reported = await this.dropDataIfWithdrawn(error);
         this.report({ ...DISCONNECTED, error: problemOf(reported) });
-      } else if (this.connection.caughtUp.length > 0) await sleep(this.settings.poll, stream);
+      } else if (this.connection.caughtUp.length > 0) await sleep(this.pause(), stream);
       if (!stream.aborted) await this.backoff.wait(error, term, this.interruptions);
     }
   }
 
-  private async follow(exchange: Exchange, signal: AbortSignal): Promise<void> {
-    const { poll, timeout } = this.settings;
+  /** Returns the milliseconds between two requests that succeed. */
+  private pause(): number {
+    const { poll, retryMax } = this.settings;
+    return poll || (this.turnedAway > 0 ? Math.min(CROWDED_POLL, retryMax) : 0);
+  }
+
+  /** Follows a stream, or asks for the changes once if that is the setting, or no node has room for a stream. */
+  private async connect(exchange: Exchange, signal: AbortSignal): Promise<void> {
+    const { poll, timeout, urls } = this.settings;
+    if (poll === 0) {
+      try {
+        return await this.follow(exchange, signal, true);
+      } catch (error) {
+        const noRoom = error instanceof NodeError && error.status === 503 && error.name === "ServerBusy";
+        if (!noRoom || ++this.turnedAway < urls.length) throw error;
+      }
+    }
+    const copying = [...this.replica.subscriptions.values()].some((each) => each.position === null && !each.withdrawn);
+    const least = copying ? Math.max(FIRST_COPY_TIMEOUT, timeout) : timeout;
+    await this.patience.allow(exchange, least, POLL_TIMEOUT_MAX, () => this.follow(exchange, signal, false));
+  }
+
+  private async follow(exchange: Exchange, signal: AbortSignal, streams: boolean): Promise<void> {
+    const { timeout } = this.settings;
     const asked = [...this.replica.subscriptions.values()];
     const body = JSON.stringify({
       device: this.replica.device.id,
       heartbeat: Math.min(timeout / 3000, HEARTBEAT_SECONDS_MAX),
       subscriptions: asked.map(({ id, bucket, prefix, position }) => ({ id, bucket, prefix, position })),
-      ...(poll > 0 && { follow: false }),
+      ...(!streams && { follow: false }),
     });
-    const copying = poll > 0 && asked.some(({ position }) => position === null);
-    const response = await exchange.request("sync/feed", body, copying ? Math.max(POLL_TIMEOUT, timeout) : timeout);
-    const receiver = new Receiver(this.replica, this.tab, signal, exchange.sentAt, (bucket, applied) =>
+    const delivered = deliveredIds(this.replica);
+    const response = await exchange.request("sync/feed", body);
+    if (streams) this.turnedAway = 0;
+    const receiver = new Receiver(this.replica, this.tab, signal, exchange.sentAt, delivered, (bucket, applied) =>
       this.receipts.emit({ bucket, applied }),
     );
     const settled = () => receiver.caughtUp.size + receiver.ended.size === asked.length;
     let retryAt: number | undefined;
     await readEvents(exchange, response, async (events) => {
       await receiver.receive(events);
-      if (poll === 0 || settled()) this.reportProgress(receiver);
+      if (streams || settled()) this.reportProgress(receiver);
       if (!settled()) return;
       if (receiver.caughtUp.size > 0) this.backoff.reset();
       if (receiver.ended.size === 0) return this.partialBackoff.reset();
       retryAt ??= Date.now() + this.partialBackoff.next();
       if (Date.now() >= retryAt) throw new PartlyServed(receiver);
     });
-    if (!settled() || (poll === 0 && receiver.ended.size === 0)) throw unreachable(exchange.url, "the stream ended.");
+    if (!settled() || (streams && receiver.ended.size === 0)) throw unreachable(exchange.url, "the stream ended.");
     if (receiver.ended.size > 0) throw new PartlyServed(receiver);
   }
 

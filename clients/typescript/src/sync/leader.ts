@@ -79,7 +79,7 @@ export class Leader {
   private handBackWrites(error: Problem): Promise<void> {
     const stored = this.replica.transact(() => {
       const draft = withdrawAll(this.replica);
-      for (const write of this.replica.writes.pending()) {
+      for (const write of this.replica.writes.unsent()) {
         if (write.seq !== NOT_YET_STORED) draft.setWrite({ ...write, outcome: { state: "rejected", error } });
       }
       return draft;
@@ -91,7 +91,7 @@ export class Leader {
   private forgetOldWrites(): Promise<void> {
     return this.replica.transact(() => {
       const oldest = Date.now() + (this.replica.device.offset ?? 0) - KEPT_AGE_MAX;
-      const answered = this.replica.writes.all().filter(({ outcome }) => "answeredAt" in outcome);
+      const answered = this.replica.writes.delivered();
       const draft = new Draft();
       answered.forEach((write, index) => {
         const tooOld = "answeredAt" in write.outcome && write.outcome.answeredAt < oldest;

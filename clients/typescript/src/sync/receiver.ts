@@ -2,8 +2,9 @@
 
 import { CrdtsyncError, type Problem } from "../errors.js";
 import { Draft } from "../state/draft.js";
+import type { Subscription } from "../state/entries.js";
 import type { Replica } from "../state/replica.js";
-import { withdraw } from "../state/subscriptions.js";
+import { dropDelivered, withdraw } from "../state/subscriptions.js";
 import { parse } from "../values/parse.js";
 import { recordClock } from "./clock.js";
 import { Download, type Page } from "./download.js";
@@ -26,6 +27,8 @@ export class Receiver {
     private readonly tab: string,
     private readonly signal: AbortSignal,
     private readonly sentAt: number,
+    /** The ids of the writes that had been delivered when the request was sent. */
+    private delivered: ReadonlySet<string>,
     private readonly onApplied: (bucket: string, applied: number) => void,
   ) {}
 
@@ -34,7 +37,7 @@ export class Receiver {
     let failure: NodeError | undefined;
     for (const { name, data } of events) {
       if (name === "heartbeat") await this.beat(JSON.parse(data).now_ms);
-      if (name === "reset") this.reset(JSON.parse(data).id);
+      if (name === "reset") this.reset(JSON.parse(data));
       if (name === "page") this.page(parse(data) as Page);
       if (name === "ended") this.end(JSON.parse(data));
       if (name === "failure") failure = new NodeError(JSON.parse(data).error);
@@ -49,13 +52,14 @@ export class Receiver {
     this.heartbeat = true;
   }
 
-  private reset(id: string): void {
-    this.downloads.set(id, new Download(true));
+  private reset({ id, reason }: { id: string; reason: string }): void {
+    if (reason === "behind" && this.caughtUp.has(id)) this.delivered = deliveredIds(this.replica);
+    this.downloads.set(id, new Download(reason));
     this.caughtUp.delete(id);
   }
 
   private page(page: Page): void {
-    const download = this.downloads.get(page.id) ?? new Download(false);
+    const download = this.downloads.get(page.id) ?? new Download(null);
     this.downloads.set(page.id, download);
     download.add(page);
   }
@@ -88,11 +92,26 @@ export class Receiver {
     for (const subscription of this.replica.subscriptions.values()) {
       const { id } = subscription;
       const download = complete.get(id);
-      if (download) download.store(subscription, this.replica.copyOf(subscription), draft);
+      if (download) this.storeDownload(subscription, download, draft);
       else if (this.ended.get(id)?.status === 403) withdraw(this.replica, subscription, draft);
       else if (this.heartbeat && this.caughtUp.has(id))
         draft.setSubscription({ ...subscription, syncedAt: Date.now() });
     }
     return draft;
   }
+
+  private storeDownload(subscription: Subscription, download: Download, draft: Draft): void {
+    download.store(subscription, this.replica.copyOf(subscription), draft);
+    if (download.reset === "access") dropDelivered(this.replica, subscription, draft, download.keys());
+    if (download.applied === null || this.caughtUp.has(subscription.id)) return;
+    // The page may be older than an answer that came after the request, so only earlier writes are known to be missing.
+    for (const write of this.replica.writes.delivered()) {
+      const missing = write.bucket === subscription.bucket && write.seq > download.applied;
+      if (missing && this.delivered.has(write.id)) draft.markWrite(write, { lost: true });
+    }
+  }
+}
+
+export function deliveredIds(replica: Replica): Set<string> {
+  return new Set(replica.writes.delivered().map(({ id }) => id));
 }

@@ -6,15 +6,18 @@ import type { Settings } from "../options.js";
 import { Draft } from "../state/draft.js";
 import type { Outcome, Write } from "../state/entries.js";
 import type { Replica } from "../state/replica.js";
-import { NOT_YET_STORED } from "../state/writes.js";
+import { isUnsent, NOT_YET_STORED } from "../state/writes.js";
+import { byteLength } from "../values/text.js";
 import { Backoff } from "./backoff.js";
 import { recordClock } from "./clock.js";
 import type { Exchange } from "./exchange.js";
 import { isNamed, NodeError } from "./failures.js";
 import type { Nodes } from "./nodes.js";
+import { Patience } from "./patience.js";
 
 const BATCH_WRITES_MAX = 500;
 const BATCH_LENGTH_MAX = 256 * 1024; // characters, each of up to three bytes
+const BYTES_PER_MILLISECOND_MIN = 2; // a node does not wait for a slower body
 
 type Answer = {
   readonly applied: number;
@@ -34,6 +37,7 @@ export class Uploader {
   /** Ends the pause after a failure. */
   readonly retry = new Listeners();
   private readonly backoff: Backoff;
+  private readonly patience = new Patience();
   private readonly work = new Listeners();
   /** The node lacks the writes after this `seq`, even those that were answered before. */
   private applied = Number.POSITIVE_INFINITY;
@@ -87,7 +91,7 @@ export class Uploader {
     const kept = this.replica.writes
       .all()
       .filter(({ bucket, seq, outcome }) => bucket === this.bucket && seq !== NOT_YET_STORED && !("error" in outcome));
-    const first = kept.findIndex(({ seq, outcome }) => outcome.state === "pending" || seq > this.applied);
+    const first = kept.findIndex((write) => isUnsent(write) || write.seq > this.applied);
     const writes: Write[] = [];
     let length = 0;
     for (const write of first < 0 ? [] : kept.slice(first, first + this.batchMax)) {
@@ -104,7 +108,7 @@ export class Uploader {
     if (batch.writes.length === 0) return;
     let answer: Answer;
     try {
-      answer = await this.send(exchange, batch);
+      answer = await this.sendPatiently(exchange, batch);
     } catch (error) {
       const tooLarge = error instanceof NodeError && error.status === 413;
       // A slow link may get a smaller batch through in time.
@@ -122,6 +126,13 @@ export class Uploader {
     }
   }
 
+  /** A single write cannot be split, so it gets more time instead. */
+  private sendPatiently(exchange: Exchange, batch: Batch): Promise<Answer> {
+    const [write, second] = batch.writes;
+    const extra = write && !second ? Math.ceil(byteLength(write.json) / BYTES_PER_MILLISECOND_MIN) : 0;
+    return this.patience.allow(exchange, exchange.timeout, exchange.timeout + extra, () => this.send(exchange, batch));
+  }
+
   private async send(exchange: Exchange, { previous, writes }: Batch): Promise<Answer> {
     const answered = (writes[0]?.seq ?? 1) - 1;
     const head = JSON.stringify({ device: this.replica.device.id, bucket: this.bucket, previous, answered });
@@ -137,6 +148,9 @@ export class Uploader {
 
   private answered(batch: Batch, answer: Answer): Draft {
     const draft = new Draft();
+    for (const write of this.replica.writes.delivered()) {
+      if (write.bucket === this.bucket && write.seq > answer.applied) draft.markWrite(write, { lost: true });
+    }
     const ids = new Map(batch.writes.map(({ seq, id }) => [seq, id]));
     for (const each of answer.outcomes) {
       const write = this.replica.writes.get(ids.get(each.seq) ?? "");
@@ -146,6 +160,8 @@ export class Uploader {
         draft.setWrite({ ...write, outcome: { state: "rejected", error: { name, message, hint } } });
       } else if (write.outcome.state === "pending") {
         draft.setWrite({ ...write, outcome: { state: each.status, answeredAt: answer.now_ms } });
+      } else if (isUnsent(write)) {
+        draft.markWrite(write, { lost: false });
       }
     }
     // A date in the future, from a clock that was wrong for a while, need not hold for later writes once all are in.

@@ -13,11 +13,13 @@ import traceback
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
+from unittest.mock import patch
 
 from crdtsync.access import guard_of
 from crdtsync.access.policy import Rule
 from crdtsync.testing import Cluster, identity_provider
 from crdtsync.web import serve_http
+from crdtsync.web.api import subscriptions
 
 WAIT_SECONDS = 60
 
@@ -60,6 +62,9 @@ class Nodes:
 
     def unblock(self, user: str) -> None:
         self.registry.unblock(user)
+
+    def limit_streams(self, most: int) -> None:
+        self.opened.enter_context(patch.object(subscriptions, "STREAMS_MAX", most))
 
     def partition(self) -> None:
         self.cluster.partition(0)
