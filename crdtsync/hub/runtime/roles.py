@@ -4,11 +4,14 @@ Every hub writes a heartbeat that lists the roles it holds.  A role belongs to t
 alive, provided that node reaches a majority of them; exactly half is enough with the first node.  A node in the list
 that has no hub is a witness.  A node takes a role only after the previous holder has released it or fallen silent.
 Heartbeats are in the records' bucket, so a node that has seen a release has also seen the work before it.
+
+With leases no majority is needed, and `crdtsync.hub.runtime.coordination` gets a lease for each wanted role.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Set
 from typing import Any
 
 from crdtsync.hub import state
@@ -32,14 +35,26 @@ class Roles:
         self._quorum = {name: system.quorum for name, system in config.systems.items()}
         self._quorum[MERGE] = False
         self.alone = True  # no other node has, or is meant to have, a hub
+        # As of the last call of `wanted`:
+        self.alive: dict[str, dict[str, Any]] = {}  # by node, the other hubs' heartbeats, unless stopped or silent
+        self.highest_token = 0  # in any heartbeat
 
-    def wanted(self, held: set[str]) -> set[str]:
-        """The roles that this node should hold now."""
+    def listen_again(self) -> None:
+        """Wait for new heartbeats as after a start.  What this node has heard before a freeze is out of date."""
+        self._heard, self._eligible_since = {}, {}
+
+    def wanted(self, held: Set[str], *, is_able: bool = True, needs_majority: bool = True) -> set[str]:
+        """The roles that this node should hold now.  That is none unless it `is_able`."""
         now, beats = time.monotonic(), dict(self._state.rows.items(state.HEARTBEATS))
+        self.highest_token = max((beat.get("token", 0) for beat in beats.values()), default=0)
         beats.pop(self._me, None)
         alive = {node: beat for node, beat in beats.items() if self._alive(node, beat, now)}
         self.alone = not beats and set(self._nodes[MERGE]) <= {self._me}
-        reached = {self._me, *alive, *self._reachable()}
+        self.alive = alive
+        if not is_able:
+            self._eligible_since = {}
+            return set()
+        reached = {self._me, *alive, *(self._reachable() if needs_majority else ())}
         wanted = set()
         for role, listed in self._nodes.items():
             nodes = listed or sorted({self._me, *alive})
@@ -50,7 +65,7 @@ class Roles:
                 nodes = [node for node in dict.fromkeys([*nodes, *sorted(running)]) if node in running]
             votes = 2 * len(reached.intersection(nodes)) + bool(reached.intersection(nodes[:1]))
             first = next((node for node in nodes if node == self._me or self._takes(alive.get(node), role)), None)
-            if first != self._me or (self._quorum[role] and votes <= len(nodes)):
+            if first != self._me or (needs_majority and self._quorum[role] and votes <= len(nodes)):
                 self._eligible_since.pop(role, None)
                 continue
             # After a start or a partition, the others' heartbeats need a moment to arrive.
@@ -62,7 +77,7 @@ class Roles:
 
     def _takes(self, beat: dict[str, Any] | None, role: str) -> bool:
         """Whether a hub's file has the role; during a change of the file it may not."""
-        return beat is not None and (role == MERGE or role in beat["systems"])
+        return beat is not None and beat.get("able", True) and (role == MERGE or role in beat["systems"])
 
     def _alive(self, node: str, beat: dict[str, Any], now: float) -> bool:
         """By this node's clock, so that the clocks of the nodes need not agree."""

@@ -1,0 +1,57 @@
+"""A term is the time for which one node holds one role.
+
+Each term of a role has a higher token than those before it, by which a database tells a successor from a node that was
+frozen and has woken up.  A term ends by itself unless it is extended in time, and an ended one never resumes.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from contextvars import ContextVar
+
+from crdtsync.hub.connector import Unavailable
+
+
+class TermOver(Unavailable):
+    """This node has lost a role, so what it was doing is left to its successor."""
+
+
+class Term:
+    def __init__(self, name: str, token: int, *, is_leased: bool = False, until: float = math.inf) -> None:
+        """`name` is the same for all terms of one role of one hub.  `until` is a time of `time.monotonic`."""
+        self.name, self.token, self.is_leased, self.until = name, token, is_leased, until
+        self.fenced_systems: set[str] = set()  # for connectors that end the sessions of earlier terms only once
+        self._has_ended = False
+
+    @property
+    def is_over(self) -> bool:
+        if time.monotonic() >= self.until:
+            self._has_ended = True
+        return self._has_ended
+
+    def extend(self, until: float) -> None:
+        if not self.is_over:
+            self.until = until
+
+    def end(self) -> None:
+        self._has_ended = True
+
+    def require(self) -> None:
+        """Raises TermOver.  Call it just before a commit."""
+        if self.is_over:
+            raise TermOver(f"This node no longer holds the role {self.name}.")
+
+
+current_term: ContextVar[Term | None] = ContextVar("current_term", default=None)  # of a role's thread
+
+
+def require_current_term() -> None:
+    """A node that wakes from a freeze must not store what it had read before, over the work of its successor."""
+    if (term := current_term.get()) is not None:
+        term.require()
+
+
+def token_after(*earlier: int) -> int:
+    """A token above these.  The clock, in microseconds, keeps the order if all record of earlier tokens is lost."""
+    return max(time.time_ns() // 1000, max(earlier, default=0) + 1)
