@@ -16,6 +16,7 @@
 | `snapshot`, `epoch`                                | scans and checksums; when a target may have lost rows      |
 | `writer`, `renames`, `history`, `refusals`         | writes                                                     |
 | `marks`                                            | tells the stream which writes are the hub's                |
+| `fence`                                            | keeps out a node that has lost its role                    |
 | `requirements`, `checks`                           | what the hub needs, and `crdtsync hub check`               |
 """
 
@@ -29,6 +30,7 @@ from typing import Any, TypeVar
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import table_modes
+from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.mysql import horizon, lineage
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
@@ -61,7 +63,8 @@ class MySQL(Connector):
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self._db, self._mark = Database(self.settings, folder), self.settings.mark or system.name
+        self._db = Database(self.settings, folder, Fence(system.name, flows, lambda: getattr(self, "term", None)))
+        self._mark = self.settings.mark or system.name
         self._schema = Schema(self._db, flows, lambda flow: self.keeps_json_null(flow))  # the hub sets that later
         self._marks, self._epochs = Marks(self._schema, self._mark), Epochs(self._schema)
 
@@ -75,6 +78,10 @@ class MySQL(Connector):
     def check(self) -> list[Problem]:
         with unavailable_on_error():
             return list(Checker(self._schema).problems())
+
+    def check_fence(self) -> list[Problem]:
+        with unavailable_on_error():
+            return list(Checker(self._schema).fence_problems()) if self._db.fence.is_target else []
 
     def catalogue(self) -> MySQLCatalogue:
         return MySQLCatalogue(self._schema)

@@ -8,7 +8,7 @@ from contextlib import closing
 import pymysql
 
 from crdtsync.hub.connector import Problem, Unavailable
-from crdtsync.hub.connectors import sql, table_modes
+from crdtsync.hub.connectors import fences, sql, table_modes
 from crdtsync.hub.connectors.mysql import cascades, horizon, marks, requirements
 from crdtsync.hub.connectors.mysql.binlog import BinaryLog, NotInLog
 from crdtsync.hub.connectors.mysql.database import DENIED, error_number, quote, quoted, text_literal
@@ -40,6 +40,19 @@ class Checker:
             yield from self._marks()
         for flow in self._flows:
             yield from self._flow(flow)
+
+    def fence_problems(self) -> Iterator[Problem]:
+        if grant := self._grant_for_own_table(fences.TABLE, "token"):
+            yield Problem(f"The user cannot store the tokens of leases in {fences.TABLE}. Run: {grant}", key="url")
+
+    def _grant_for_own_table(self, resource: str, column: str) -> str:
+        """What the user lacks to keep a table of the hub's, or an empty string."""
+        name = self._tables.name_of(resource)
+        table = qualified(name)
+        statements = [f"SELECT * FROM {table}", f"INSERT INTO {table} () VALUES ()", f"UPDATE {table} SET {column} = 0"]
+        if all(map(self._may, statements)) and (self._tables.find(name) is not None or self._may_create(name)):
+            return ""
+        return self._grant("CREATE, SELECT, INSERT, UPDATE", table)
 
     def _is_denied(self, statement: str) -> bool:
         try:
@@ -91,10 +104,7 @@ class Checker:
 
     def _marks(self) -> Iterator[Problem]:
         name = self._tables.name_of(marks.TABLE)
-        table = qualified(name)
-        statements = [f"SELECT * FROM {table}", f"INSERT INTO {table} () VALUES ()", f"UPDATE {table} SET writes = 0"]
-        if not all(map(self._may, statements)) or (self._tables.find(name) is None and not self._may_create(name)):
-            grant = self._grant("CREATE, SELECT, INSERT, UPDATE", table)
+        if grant := self._grant_for_own_table(marks.TABLE, "writes"):
             yield Problem(f"The user cannot mark the hub's own writes in {marks.TABLE}. Run: {grant}", key="url")
         if self._status is not None and (obstacle := requirements.filter_obstacle(name[0], self._status)):
             yield Problem(obstacle, key="url")

@@ -16,6 +16,8 @@ from pymysql.constants import CLIENT
 from pymysql.converters import escape_string
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.fences import UNFENCED, Fence
+from crdtsync.hub.connectors.mysql.fence import enter
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
 
 CONNECT_SECONDS = 10
@@ -103,15 +105,15 @@ def unavailable_on_error() -> Iterator[None]:
 class Database:
     """One connection in autocommit mode, opened on first use."""
 
-    def __init__(self, settings: Settings, folder: Path) -> None:
-        self.settings, self._folder = settings, folder
+    def __init__(self, settings: Settings, folder: Path, fence: Fence = UNFENCED) -> None:
+        self.settings, self._folder, self.fence = settings, folder, fence
         self.address = Address.parse(settings.url)
         self._connection: Any = None
         self._depth = 0  # of `transaction`
 
     def another(self) -> Database:
         """With a connection of its own, which the caller closes."""
-        return Database(self.settings, self._folder)
+        return Database(self.settings, self._folder, self.fence)
 
     @property
     def connection(self) -> Any:
@@ -159,6 +161,8 @@ class Database:
         else:
             own = f"SET max_execution_time = {math.ceil(timeout * 1000)}, information_schema_stats_expiry = 0"
         self.run([SESSION.format(seconds=max(math.ceil(timeout), 1)), own])
+        with self.connection.cursor() as cursor:
+            enter(cursor, self.fence, self.address.database, timeout)
 
     @cached_property
     def server(self) -> Server:
@@ -224,6 +228,7 @@ class Database:
         self._depth += 1
         try:
             yield
+            self.fence.require_term()
         except BaseException:
             self._roll_back(f"ROLLBACK TO {savepoint}" if savepoint else "ROLLBACK")
             raise

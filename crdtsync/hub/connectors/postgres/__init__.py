@@ -4,6 +4,7 @@
 |---------------|-----------------------------------------------------------|
 | `settings`    | the keys of the hub file                                  |
 | `database`    | connections, and what the catalog says about a table      |
+| `fence`       | keeps out a node that has lost its role                   |
 | `catalogue`   | describes and creates tables, in shared terms             |
 | `values`      | PostgreSQL's text format to Python values, and JSON back  |
 | `rows`        | rows to events, and their versions                        |
@@ -43,7 +44,8 @@ import psycopg2
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors import table_modes
-from crdtsync.hub.connectors.postgres import checks
+from crdtsync.hub.connectors.fences import Fence
+from crdtsync.hub.connectors.postgres import checks, fence
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.epoch import Epochs
@@ -72,7 +74,7 @@ class Postgres(Connector):
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self.db = Database(self.settings)
+        self.db = Database(self.settings, Fence(system.name, flows, lambda: getattr(self, "term", None)))
         self.db.json_nulls = self._json_nulls
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
         self._epochs = Epochs(self.db)
@@ -90,6 +92,10 @@ class Postgres(Connector):
     def check(self) -> list[Problem]:
         with unavailable_on_error():
             return list(checks.check(self.db, self.publication, self.flows))
+
+    def check_fence(self) -> list[Problem]:
+        with unavailable_on_error():
+            return list(fence.problems(self.db.connection.cursor())) if self.db.fence.is_target else []
 
     def stream(self, position: Any) -> Iterator[Page]:
         with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:

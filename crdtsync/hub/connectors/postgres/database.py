@@ -13,7 +13,9 @@ from psycopg2 import errors, extensions
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.postgres import values
+from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import quote
 
@@ -176,8 +178,8 @@ def tree_sql(oid: str) -> str:
 class Database:
     """One connection in autocommit mode, opened on first use."""
 
-    def __init__(self, settings: Settings) -> None:
-        self.settings = settings
+    def __init__(self, settings: Settings, fence: Fence = UNFENCED) -> None:
+        self.settings, self.fence = settings, fence
         # Chooses `Relation.json_nulls` among the JSON columns of a resource.
         self.json_nulls: Callable[[str, list[str]], Collection[str]] = lambda _resource, _names: ()
         self._opened: list[Any] = []
@@ -196,6 +198,7 @@ class Database:
         if factory is None:  # a replication connection is always in autocommit mode
             connection.autocommit = True
         connection.cursor().execute(f"SET statement_timeout = {int(self.settings.timeout * 1000)}; {SESSION}")
+        enter(connection.cursor(), self.fence, self.settings.timeout)
         return connection
 
     @cached_property
@@ -352,6 +355,7 @@ class Transaction:
         is_committed = False
         try:
             if kind is None:
+                self._db.fence.require_term()
                 self.query(self._commit)
                 is_committed = True
         finally:

@@ -3,6 +3,7 @@
 | module            | holds                                                               |
 |-------------------|---------------------------------------------------------------------|
 | `database.py`     | the file, and transactions on it                                    |
+| `fence.py`        | keeps out a node that has lost its role                             |
 | `layout.py`       | what the catalogue says about a table                               |
 | `catalogue.py`    | describes and creates tables, in terms that all databases share     |
 | `change_table.py` | the recorded changes, and the positions that reveal a restore       |
@@ -25,6 +26,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import checks
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
@@ -47,7 +49,8 @@ class SQLite(Connector):
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self._database = Database(folder, self.settings.path, self.settings.timeout)
+        fence = Fence(system.name, flows, lambda: getattr(self, "term", None))
+        self._database = Database(folder, self.settings.path, self.settings.timeout, fence)
         self._inbound = [flow for flow in flows if flow.inbound]
         self._stamp = 0  # the last that was written
 

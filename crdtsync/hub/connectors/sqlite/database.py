@@ -13,7 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
+from crdtsync.hub.connectors.sqlite.fence import enter
 
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
@@ -26,9 +28,15 @@ class Busy(Unavailable):
 
 
 class Transaction:
-    def __init__(self, connection: sqlite3.Connection, file_name: str) -> None:
-        self.connection, self.file_name = connection, file_name
+    def __init__(self, connection: sqlite3.Connection, file_name: str, fence: Fence = UNFENCED) -> None:
+        self.connection, self.file_name, self._fence = connection, file_name, fence
         self.execute = connection.execute
+
+    def commit(self) -> None:
+        """Raises TermOver if this node has lost its role meanwhile."""
+        if self.connection.in_transaction:
+            self._fence.require_term()
+            self.connection.commit()
 
     def rows(self, query: str, *parameters: Any) -> list[Row]:
         return self.execute(query, parameters).fetchall()
@@ -70,8 +78,9 @@ class Transaction:
 
 
 class Database:
-    def __init__(self, folder: Path, file_name: str, timeout: float) -> None:
+    def __init__(self, folder: Path, file_name: str, timeout: float, fence: Fence = UNFENCED) -> None:
         self.path, self.file_name, self._timeout = (folder / file_name).absolute(), file_name, timeout
+        self._fence = fence
         self.joined: Transaction | None = None  # while it is set, `reading` and `writing` take part in it
 
     @contextmanager
@@ -96,7 +105,10 @@ class Database:
             connection.execute("PRAGMA foreign_keys = ON")
             with connection:
                 connection.execute("BEGIN IMMEDIATE")
-                yield Transaction(connection, self.file_name)
+                enter(connection, self._fence)
+                transaction = Transaction(connection, self.file_name, self._fence)
+                yield transaction
+                transaction.commit()
             # The last connection to close would do this while it locks readers out.
             with suppress(sqlite3.OperationalError):
                 connection.execute("PRAGMA wal_checkpoint(PASSIVE)")

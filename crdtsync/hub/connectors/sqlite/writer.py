@@ -42,7 +42,7 @@ def rejection(error: Exception) -> Result:
 def commit(db: Transaction) -> None:
     """Raises Refused, if a deferred constraint fails."""
     try:
-        db.connection.commit()
+        db.commit()
     except sqlite3.IntegrityError as error:
         raise Refused(rejection(error)) from None
 

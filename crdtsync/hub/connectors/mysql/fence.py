@@ -1,0 +1,116 @@
+"""Keeps earlier terms of a role out of a database, and frees their row locks and their reader of the binary log.
+
+A new session takes three steps, so that transactions need none:
+
+1. It marks itself with two named locks: one with its token, and one of the role's numbered seats.
+2. With leases, it raises the role's token in the table, and gives up if that is higher than its own.
+3. Once in a term, it kills the sessions on the role's seats that have another token, and waits until they are gone.
+
+A session of an earlier term either finds the new token in step 2, or was seated in time for its successor's step 3.
+Seats are needed because named locks cannot be listed, and the sessions of other users may be hidden.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+import time
+from typing import Any
+
+import pymysql
+from pymysql.constants import ER
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.fences import TABLE, WAIT_SECONDS, Fence, superseded
+from crdtsync.hub.state import short_digest
+from crdtsync.hub.terms import Term
+
+log = logging.getLogger("crdtsync.hub")
+
+SEATS = 1024
+CREATE = f"CREATE TABLE IF NOT EXISTS {TABLE} (role VARBINARY(255) PRIMARY KEY, token BIGINT NOT NULL) ENGINE=InnoDB"
+RAISE = f"INSERT INTO {TABLE} VALUES (%(role)s, %(token)s) ON DUPLICATE KEY UPDATE token = GREATEST(token, %(token)s)"
+
+
+def enter(cursor: Any, fence: Fence, database: str, timeout: float) -> None:
+    """Call it on a new connection.  Raises TermOver, and Unavailable if an earlier session does not end."""
+    if (term := fence.term()) is None:
+        return
+    term.require()
+    session = _Session(cursor, term, f"crdtsync:{short_digest(f'{database}/{term.name}')}")
+    session.take_seat()
+    if fence.stores_token(term):
+        session.raise_token()
+    others = {} if fence.system in term.fenced_systems else session.others()
+    if fence.stores_token(term):
+        session.require_token()  # after the listing, so that no session of a later term is killed once it is in
+    if others:
+        log.info("%s: ending %d sessions of the node that had the role", fence.system, len(others))
+        session.kill(others, time.monotonic() + timeout)
+    term.fenced_systems.add(fence.system)
+
+
+class _Session:
+    def __init__(self, cursor: Any, term: Term, prefix: str) -> None:
+        """`prefix` starts the names of the role's locks, which belong to the server and not to a database."""
+        self._cursor, self._term, self._prefix = cursor, term, prefix
+
+    def _one(self, statement: str, *parameters: Any) -> Any:
+        self._cursor.execute(statement, parameters or None)
+        row = self._cursor.fetchone()
+        return row[0] if row else None
+
+    def take_seat(self) -> None:
+        self._one(f"SELECT GET_LOCK(CONCAT('{self._prefix}:{self._term.token}:', CONNECTION_ID()), 0)")
+        for seat in random.sample(range(SEATS), SEATS):
+            if self._one(f"SELECT GET_LOCK('{self._prefix}:{seat}', 0)"):
+                return
+        raise Unavailable(f"The role {self._term.name} has {SEATS} connections to MySQL. Use fewer flows in a system.")
+
+    def raise_token(self) -> None:
+        values = {"role": self._term.name, "token": self._term.token}
+        try:
+            self._cursor.execute(RAISE, values)
+        except pymysql.MySQLError as error:
+            if error.args[0] != ER.NO_SUCH_TABLE:
+                raise
+            self._cursor.execute(CREATE)
+            self._cursor.execute(RAISE, values)
+
+    def require_token(self) -> None:
+        if self._one(f"SELECT token FROM {TABLE} WHERE role = %s", self._term.name) != self._term.token:
+            raise superseded(self._term)
+
+    def others(self) -> dict[int, int]:
+        """By seat, the ids of the role's sessions with another token."""
+        self._cursor.execute("SELECT " + ", ".join(f"IS_USED_LOCK('{self._prefix}:{seat}')" for seat in range(SEATS)))
+        seated = {seat: id for seat, id in enumerate(self._cursor.fetchone()) if id is not None}
+        return {seat: id for seat, id in seated.items() if not self._holds(f"{self._term.token}:{id}", id)}
+
+    def _holds(self, lock: int | str, id: int) -> bool:
+        return bool(self._one(f"SELECT IS_USED_LOCK('{self._prefix}:{lock}')") == id)
+
+    def kill(self, others: dict[int, int], deadline: float) -> None:
+        """A session keeps its seat until its transaction is rolled back."""
+        self._term.require()
+        killed = {seat: id for seat, id in others.items() if self._kill(id)}
+        for seat, id in killed.items():
+            while self._holds(seat, id):
+                if time.monotonic() >= deadline:
+                    raise Unavailable(f"MySQL's connection {id} of the node that had {self._term.name} does not end.")
+                time.sleep(WAIT_SECONDS)
+
+    def _kill(self, id: int) -> bool:
+        """Returns whether that was allowed.  Without leases the server's timeouts are left to do it."""
+        try:
+            self._cursor.execute(f"KILL {id}")
+        except pymysql.MySQLError as error:
+            if error.args[0] == ER.KILL_DENIED_ERROR and self._term.is_leased:
+                raise Unavailable(
+                    f"The hub may not end MySQL's connection {id} of the node that had {self._term.name}. Connect as "
+                    "the same user on all nodes, or grant it CONNECTION_ADMIN (in MariaDB: CONNECTION ADMIN)."
+                ) from None
+            if error.args[0] not in (ER.KILL_DENIED_ERROR, ER.NO_SUCH_THREAD):
+                raise
+            return False
+        return True

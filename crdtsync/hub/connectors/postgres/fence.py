@@ -1,0 +1,109 @@
+"""Keeps earlier terms of a role out of a database, and frees their row locks and the replication slot.
+
+A new session takes three steps, so that transactions need none:
+
+1. It marks itself with two shared advisory locks, for the role and for its token.
+2. With leases, it raises the role's token in the table, and gives up if that is higher than its own.
+3. It ends the role's sessions that have a lower token, and waits until they are gone.
+
+A session of an earlier term either finds the new token in step 2, or was marked in time for its successor's step 3.
+No step holds a lock between two statements that another node would have to wait for.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from psycopg2 import errors
+from xxhash import xxh3_64_intdigest
+
+from crdtsync.hub.connector import Problem, Unavailable
+from crdtsync.hub.connectors.fences import TABLE, WAIT_SECONDS, Fence, superseded
+from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.terms import Term
+
+log = logging.getLogger("crdtsync.hub")
+
+CREATE = f"CREATE TABLE {TABLE} (role text PRIMARY KEY, token bigint NOT NULL)"
+RAISE = f"""
+    INSERT INTO {TABLE} AS fence VALUES (%s, %s)
+    ON CONFLICT (role) DO UPDATE SET token = greatest(fence.token, excluded.token) RETURNING token
+"""
+MARK = "SELECT pg_advisory_lock_shared(%s::int8), pg_advisory_lock_shared(%s, %s)"
+# `objsubid` is 1 for a lock with one key, and 2 for a lock with two.
+SESSIONS = """
+    SELECT pid, max(classid::int8 << 32 | objid::int8) FILTER (WHERE objsubid = 1 AND mode = 'ShareLock') FROM pg_locks
+    WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+    GROUP BY pid HAVING bool_or(objsubid = 2 AND classid = %s AND objid = %s)
+"""
+ACCESS = f"""
+    SELECT current_user, to_regclass('{TABLE}') IS NOT NULL, has_schema_privilege(current_schema(), 'CREATE'),
+        (SELECT bool_and(has_table_privilege(to_regclass('{TABLE}'), each))
+            FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) each)
+"""
+
+
+def enter(cursor: Any, fence: Fence, timeout: float) -> None:
+    """Call it on a new connection.  Raises TermOver, and Unavailable if an earlier session does not end."""
+    if (term := fence.term()) is None:
+        return
+    term.require()
+    digest = xxh3_64_intdigest(term.name.encode())
+    role = (digest >> 33, digest & 0x7FFF_FFFF)
+    cursor.execute(MARK, (term.token, *role))
+    if fence.stores_token(term) and _raise_token(cursor, term) > term.token:
+        raise superseded(term)
+    deadline, ended = time.monotonic() + timeout, set()
+    while earlier := _earlier_sessions(cursor, term, role):
+        if time.monotonic() >= deadline:
+            raise Unavailable(f"The PostgreSQL processes {earlier} of the node that had {term.name} do not end.")
+        if not ended:
+            log.info("%s: ending %d sessions of the node that had the role", fence.system, len(earlier))
+        if not _terminate(cursor, term, [pid for pid in earlier if pid not in ended]):
+            return
+        ended.update(earlier)
+        time.sleep(WAIT_SECONDS)
+
+
+def _raise_token(cursor: Any, term: Term) -> int:
+    try:
+        cursor.execute(RAISE, (term.name, term.token))
+    except errors.UndefinedTable:
+        with suppress(errors.DuplicateTable, errors.DuplicateObject, errors.UniqueViolation):  # another thread did it
+            cursor.execute(CREATE)
+        cursor.execute(RAISE, (term.name, term.token))
+    return int(cursor.fetchone()[0])
+
+
+def _earlier_sessions(cursor: Any, term: Term, role: tuple[int, int]) -> list[int]:
+    cursor.execute(SESSIONS, role)
+    tokens = {int(pid): int(token) for pid, token in cursor.fetchall() if token is not None}
+    if term.is_leased and max(tokens.values(), default=0) > term.token:
+        raise superseded(term, by_table=False)
+    return [pid for pid, token in tokens.items() if token < term.token]
+
+
+def _terminate(cursor: Any, term: Term, pids: list[int]) -> bool:
+    """Returns whether that was allowed.  Without leases the server's timeouts are left to do it."""
+    try:
+        cursor.execute("SELECT pg_terminate_backend(pid) FROM unnest(%s::int4[]) pid", (pids,))
+    except errors.InsufficientPrivilege:
+        if not term.is_leased:
+            return False
+        raise Unavailable(
+            f"The hub may not end the PostgreSQL processes {pids} of the node that had {term.name}. Connect as the "
+            "same role on all nodes, or run: GRANT pg_signal_backend TO the hub's role"
+        ) from None
+    return True
+
+
+def problems(cursor: Any) -> Iterator[Problem]:
+    cursor.execute(ACCESS)
+    user, exists, may_create, may_use = cursor.fetchone()
+    if not (may_use if exists else may_create):
+        fix = f"{'' if exists else f'{CREATE}; '}GRANT SELECT, INSERT, UPDATE ON {TABLE} TO {quote(user)};"
+        yield Problem(f"The role cannot store the tokens of leases in {TABLE}. Run: {fix}", key="dsn")
