@@ -213,3 +213,20 @@ def test_the_pods_can_have_a_service_account():
 
     assert "serviceAccountName" not in pod()
     assert pod("--set=serviceAccountName=hub")["serviceAccountName"] == "hub"
+
+
+def test_a_hub_with_leases_gets_an_account_with_a_role(tmp_path):
+    def pod(objects):
+        return objects["StatefulSet", "crdtsync"]["spec"]["template"]["spec"]
+
+    (tmp_path / "hub.toml").write_text('[hub]\n# coordination = "kubernetes"\n')
+    plain = render(f"--set-file=hub.file={tmp_path / 'hub.toml'}")
+    assert ("Role", "crdtsync") not in plain and pod(plain)["automountServiceAccountToken"] is False
+    assert not [each for each in pod(plain)["containers"][0]["args"] if "--workers" in each]
+    (tmp_path / "hub.toml").write_text('[hub]\ncoordination = "kubernetes"\n')
+    leased = render(f"--set-file=hub.file={tmp_path / 'hub.toml'}", "--set=hub.workers=4")
+    assert ("ServiceAccount", pod(leased)["serviceAccountName"]) in leased
+    assert pod(leased)["automountServiceAccountToken"] is True and "--workers=4" in pod(leased)["containers"][0]["args"]
+    own = render("--set=hub.leases=true,serviceAccountName=mine")
+    assert own["RoleBinding", "crdtsync"]["subjects"][0]["name"] == pod(own)["serviceAccountName"] == "mine"
+    assert ("ServiceAccount", "crdtsync") not in own

@@ -26,6 +26,11 @@ hub:
   files: {}
   # A Secret whose keys become environment variables, for ${NAME} in the hub file.
   secretName: ""
+  # Processes in each pod that share the hub's partitions. Request a core for each in `resources`.
+  workers: 1
+  # Gives the pods a service account that may keep Leases. That happens by itself if the hub file has
+  # coordination = "kubernetes"; set it where that value comes from a variable.
+  leases: false
 
 # These cannot be changed after installation.
 persistence:
@@ -38,7 +43,8 @@ service:
   # ClientIP or None. Empty: ClientIP, except for a LoadBalancer, since the default controller on AWS refuses that.
   sessionAffinity: ""
 
-# An existing ServiceAccount for the pods, such as one with an IAM role for SQS. Empty: the namespace's default.
+# An existing ServiceAccount for the pods, such as one with an IAM role for SQS.
+# Empty: the chart's own if the hub has leases, and otherwise the namespace's default.
 serviceAccountName: ""
 
 resources:

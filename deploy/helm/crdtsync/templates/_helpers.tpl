@@ -12,6 +12,11 @@
 {{ include "crdtsync.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
+{{/* Not empty if the hub keeps its leases in Kubernetes. */}}
+{{- define "crdtsync.leases" -}}
+{{- if or .Values.hub.leases (regexMatch `(?m)^[^#\n]*coordination\s*=\s*["']kubernetes["']` (.Values.hub.file | default "")) }}true{{ end -}}
+{{- end -}}
+
 {{- define "crdtsync.tlsSecret" -}}
 {{ .Values.tls.secretName | default (printf "%s-tls" (include "crdtsync.name" .)) }}
 {{- end -}}

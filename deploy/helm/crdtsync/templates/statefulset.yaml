@@ -22,7 +22,10 @@ spec:
         checksum/config: {{ list .Values.config .Values.hub | toJson | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ include "crdtsync.leases" . | default "false" }}
+      {{- if and (include "crdtsync.leases" .) (not .Values.serviceAccountName) }}
+      serviceAccountName: {{ $name }}
+      {{- end }}
       # A Service named crdtsync would add variables such as CRDTSYNC_PORT, which look like settings.
       enableServiceLinks: false
       # Longer than stop_timeout.
@@ -51,6 +54,9 @@ spec:
             - --config=/etc/crdtsync/config/node.toml
             {{- if .Values.hub.file }}
             - --hub=/etc/crdtsync/config/hub.toml
+            {{- if gt (int .Values.hub.workers) 1 }}
+            - --workers={{ .Values.hub.workers }}
+            {{- end }}
             {{- end }}
           env:
             - name: POD_NAME
