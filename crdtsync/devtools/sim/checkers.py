@@ -24,6 +24,7 @@ from crdtsync.membership.placement import HELD, READ_ONLY
 from crdtsync.rows.keys import SYSTEM, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import rows_below
+from crdtsync.storage.sync import hand_backs
 
 NOTHING: Mapping[int, int] = MappingProxyType({})
 
@@ -243,7 +244,8 @@ class Checkers:
                 gone = had.get(event.row, {}).get(actor, 0) < event.seq <= collected.get(actor, 0)
                 if gone or self.history(bucket).overwritten(event, before):
                     continue
-                if event.row in unreadable:
+                is_withdrawn = event.row.startswith(hand_backs.PREFIX) and event.row not in had  # it has no value
+                if is_withdrawn or event.row in unreadable:
                     continue
                 if rescued.get(event.row, {}).get(actor, 0) < event.seq:
                     lost = f"event {event.seq} of actor {actor:x} on {event.row!r}"
