@@ -132,7 +132,7 @@ class Checkers:
             clock, before = node.clock(bucket), verified.get(bucket, {})
             self.steps += 1
             went_back, held = not covers(clock, before), node.store.buckets.get(bucket)
-            if went_back and not clock and node.may_drop(bucket) and not node.is_replacing(bucket):
+            if went_back and node.has_dropped(bucket, node.is_replacing(bucket)) and node.may_drop(bucket):
                 self._dropped(node, bucket)
             elif went_back and node.is_replacing(bucket):
                 self._check_resync(node, bucket, before)
@@ -165,6 +165,11 @@ class Checkers:
         if self.stock.lost_state:
             self._excuse_unreplicated(node, bucket, before)
         node.forget_promises(bucket)
+
+    def edge_left(self, node: SimReplica) -> None:
+        """Excuse the events that only a departed edge node has, if the servers that had them have lost state."""
+        for bucket in node.buckets() if self.stock.lost_state else ():
+            self._excuse_unreplicated(node, bucket, node.clock(bucket))
 
     def _check_short_vector(self, node: SimReplica, bucket: str, clock: Clock) -> None:
         """Check that the version vector that a node hands out stands for exactly the events that it has."""
@@ -330,7 +335,7 @@ class Checkers:
         for bucket, history in self.histories.items():
             history.truncate(node.private, node.clock(bucket).get(node.private, 0))
         for bucket in sorted(node.was_dropping):
-            if bucket not in node.was_resyncing and not node.clock(bucket):
+            if node.has_dropped(bucket, bucket in node.was_resyncing):
                 self._dropped(node, bucket)
                 promised.pop(bucket, None)
         verified = self._verified.pop(node.name, {})

@@ -541,6 +541,8 @@ class SimNode:
         elif event == "state" and details["state"] == states.MEMBER and not self.edge:
             self._membership_reported = True
             self.cluster.admitted(self, self.member.bootstrap.sponsor)
+        elif event == "state" and details["state"] == states.LEFT and self.edge:
+            self.cluster.checkers.edge_left(self.replica)
         elif event == "eviction" and not details["refused"]:
             self.cluster.evicts(self, details["node"])
         elif event == "state" and details["state"] == states.STARTING_OVER:

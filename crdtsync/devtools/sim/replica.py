@@ -168,6 +168,12 @@ class SimReplica:
         """Return whether the node has a reason to delete its copy of a bucket."""
         return not self.wants(bucket) or self.access(bucket) in (ABSENT, LOADING, DROPPING)
 
+    def has_dropped(self, bucket: str, is_replacing: bool) -> bool:
+        """Return whether a bucket is gone, and not replaced by an empty copy. An edge node may drop it in a resync."""
+        if self.edge and self.store.buckets.get(bucket) is None:
+            return True
+        return not is_replacing and not self.clock(bucket)
+
     def others(self) -> list[SimReplica]:
         """Return the replicas of all other nodes."""
         return [node for node in self._replicas() if node is not self]

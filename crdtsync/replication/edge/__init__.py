@@ -24,6 +24,7 @@ Modules
     engine              the device's engine
     routes, uplinks     which servers a device dials; the life cycle of its links
     succession          when it moves to a cluster that was restored or rolled back
+    departure           when it may leave
     uplink, status      its end of one session; its status and progress reports
     holdings            the device's persistent state: what it holds, what is pending, how stale it is
 """

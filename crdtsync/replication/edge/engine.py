@@ -14,6 +14,7 @@ from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import Context, Random
 from crdtsync.replication.edge import status
+from crdtsync.replication.edge.departure import Departure
 from crdtsync.replication.edge.holdings import Holdings
 from crdtsync.replication.edge.session import Batches
 from crdtsync.replication.edge.uplinks import Uplinks
@@ -40,6 +41,7 @@ class EdgeEngine:
         self.uplinks = Uplinks(ctx, self.holdings, self.batches)
         self.collected: dict[str, GcResult] = {}  # bucket -> result of its last garbage collection
         self.round_asked = self.round_done = 0
+        self._departure: Departure | None = None
         self._beat_at = self._collect_at = now
         self._seen: dict[str, m.Clock] = {}  # bucket -> its version vector at the sessions' last notification
         self._written = False  # whether any bucket may have changed since then
@@ -148,7 +150,7 @@ class EdgeEngine:
             self.round_done = done
             self.holdings.save()  # the caller may be about to exit
             ctx.notify("synced", round=done)
-        if ctx.state == states.LEAVING and uplinks.ending is None and not self.holdings.pending():
+        if self._departure is not None and uplinks.ending is None and self._departure.is_ready():
             uplinks.end_leases()
         if ctx.state == states.LEAVING and uplinks.stopped and uplinks.ending is not None:
             ctx.state = states.step(states.NODE_STATES, ctx.state, states.LEFT)
@@ -266,7 +268,7 @@ class EdgeEngine:
         return {"round": self.round_asked, "done": self.round_done} | status.progress(self.ctx, self.uplinks)
 
     def leave(self, now: float, force: bool = False) -> None:
-        """Stop taking writes, hand over what is pending, and end the leases. `state` is "left" after that.
+        """Stop taking writes, hand over what the servers lack, and end the leases. `state` is "left" after that.
 
         `force` changes nothing, because an edge node is never the last holder of a bucket.
         """
@@ -279,6 +281,7 @@ class EdgeEngine:
         ctx.notify("state", state=ctx.state, reason="leave() was called")
         self.local(now)
         self.uplinks.hurry()
+        self._departure = Departure(ctx, self.holdings, self.uplinks)
         self._advance()
 
     def join(self, addresses: Sequence[str], now: float) -> list[str]:

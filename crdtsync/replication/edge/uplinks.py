@@ -54,6 +54,7 @@ class Uplinks:
         self.ending: set[str] | None = None  # while ending all leases: the addresses that have been tried
         self.stopped = False
         self._succession = Succession(ctx, holdings)
+        self._unreached: set[str] = set()  # while leaving: the addresses at which a dial or a handshake has failed
         self._dialing = ""
         self._plan_at = ctx.now  # also the deadline of a dial or a handshake
 
@@ -88,6 +89,14 @@ class Uplinks:
         """Skip the back-off."""
         self.routes.failures.clear()
         self.replan()
+
+    def has_tried_all(self) -> bool:
+        """Return whether every address at which another session would help has given none since `leave`."""
+        return self._unreached.issuperset(self.routes.for_session(self.wanted(), self._assigned(), ()))
+
+    def _note_unreached(self, address: str) -> None:
+        if self.ctx.state == states.LEAVING:
+            self._unreached.add(address)
 
     def end_leases(self) -> None:
         """Close all sessions, and try once to end each lease. `stopped` is set when that is over."""
@@ -134,6 +143,7 @@ class Uplinks:
         if address == self._dialing:
             self.ctx.counters["connects_failed"] += 1
             self.routes.failed(address)
+            self._note_unreached(address)
             self._dialing, self._plan_at = "", self.ctx.now
 
     # -- the handshake
@@ -276,6 +286,7 @@ class Uplinks:
             self.routes.failures.pop(link.address, None)
         if uplink is None:
             self.greeting = None
+            self._note_unreached(link.address)
         else:
             log.debug("%s: the link to %s has closed: %s", ctx.store.node, uplink.server, reason)
             self.open, self.covered = {number: one for number, one in self.open.items() if one is not uplink}, False

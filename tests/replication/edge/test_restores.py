@@ -250,6 +250,26 @@ def test_what_a_rolled_back_server_lacks_is_pending_again() -> None:
     assert_exact(fleet, [device], ["sent"], 0)
 
 
+@pytest.mark.parametrize("writer", ["device", "server"])
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_a_device_that_leaves_first_hands_back_what_the_server_has_lost(writer: str, restarts: bool) -> None:
+    fleet = Fleet()
+    device = fleet.device("d")
+    copies = snapshot(fleet)
+    for operation, element in ((add, "kept"), (add, "deleted"), (remove, "deleted")):
+        write(device if writer == "device" else fleet.servers[0], "b", operation, "s", element)
+    collected(fleet, device)
+    device.sync()
+    roll_back(fleet, copies)
+    if restarts:
+        device.kill()
+        device.start()
+    assert not device.engine.pending()
+    device.leave()
+    fleet.until(lambda: device.engine.state == "left")
+    assert elements(fleet.servers[0], "b") == ["kept"] and not fleet.servers[0].engine.edges.leases.table
+
+
 def test_a_read_only_device_that_was_ahead_stops_delaying_collection() -> None:
     fleet = Fleet(2, edge_roles={"reader": EdgeRole(read=("b",))})
     writer, reader = fleet.device("writer"), fleet.device("reader", role="reader")
