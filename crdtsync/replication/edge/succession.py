@@ -59,7 +59,7 @@ class Succession:
         known = identity.members()
         # RULE: no member is given up this way, so a server that is only cut off cannot hide the others
         listed = (record for record in join_members({}, reported).values() if record.state == MEMBER)
-        older = [record for record in listed if _is_older(record, known.get(record.node, record))]
+        older = [record for record in listed if _is_contradicted(known.get(record.node, record), record)]
         self._contradicted_at = {record.node: self._contradicted_at.get(record.node, ctx.now) for record in older}
         due = {one.node: one for one in older if ctx.now >= self._contradicted_at[one.node] + EVICTED_PATIENCE}
         if not due:
@@ -91,3 +91,8 @@ def _is_older(record: MemberRecord, known: MemberRecord) -> bool:
     """Return whether a record precedes the known one in a way that decides if, or for what, a device uses that node."""
     differs = (record.epoch, record.state, record.holding) != (known.epoch, known.state, known.holding)
     return differs and record.version() < known.version()
+
+
+def _is_contradicted(known: MemberRecord, record: MemberRecord) -> bool:
+    """The same, or at another address. A server whose clock is set back starts a lower incarnation after a rollback."""
+    return _is_older(record, known) or (record.address != known.address and record.version() < known.version())

@@ -217,15 +217,19 @@ def test_a_device_uses_a_server_that_was_rolled_back_to_before_its_eviction() ->
     fleet.until(lambda: device.engine.online, EVICTED_PATIENCE)
 
 
-@pytest.mark.parametrize(("epoch", "state"), [(1, EVICTED), (2, JOINING), (2, MEMBER)])
-def test_a_device_with_a_session_returns_to_another_server_that_was_rolled_back(epoch: int, state: str) -> None:
+@pytest.mark.parametrize(
+    "changes",
+    [{"state": EVICTED}, {"epoch": 2, "state": JOINING}, {"epoch": 2}, {"start": 2**50, "address": "127.0.0.1:1"}],
+    ids=["evicted", "rejoining", "rejoined", "moved"],
+)
+def test_a_device_with_a_session_returns_to_another_server_that_was_rolled_back(changes: dict[str, Any]) -> None:
     fleet = Fleet(1, buckets=("a",))
     fleet.server(buckets=("b",))
     fleet.run(2)
     device = fleet.device("d")
     device.kill()
     device.start()
-    lost = msgspec.structs.replace(device.store.identity.members()["s1"], epoch=epoch, state=state)
+    lost = msgspec.structs.replace(device.store.identity.members()["s1"], **changes)
     device.store.identity.put_members([lost])
     write(device, "b", add, "s", "unsent")
     fleet.run(EVICTED_PATIENCE / 2)
