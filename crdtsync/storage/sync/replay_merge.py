@@ -10,8 +10,10 @@ New events are ordinary writes to the old bucket, made before its row is joined.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import reduce
 
 from crdtsync.clocks.hybrid import lifted
+from crdtsync.clocks.vector import covers, join
 from crdtsync.kernels import (
     CELL,
     LATEST,
@@ -61,6 +63,8 @@ class ReplayMerge:
         self._renewed: set[bytes] = set()
         self._unknown: set[bytes] = set()  # own cells of which the cluster has seen an unknown part
         self.known = dict(fresh.clock)
+        announced = (core.actors.to_indexes(one.event) for one in replay.hand_backs.stored(fresh))  # they reset nothing
+        self._has_all_collected = covers(reduce(join, announced, self._old.clock), fresh.floor)
         # RULE: an unsent hand-back fits only the state that it was compared with. `lost_horizon` has its content.
         earlier = [] if self._read_only else self._old.scan(hand_backs.PREFIX, b"", hand_backs.ROWS_MAX, True)
         self._outdated = {key for key, _ in earlier}
@@ -164,8 +168,7 @@ class ReplayMerge:
         if (theirs := self._fresh.get(key)) is not None:
             return self._after_hand_back(key, image, theirs) if row_dead(theirs) else image
         if not self._replay.is_own(owner) or self._notes.acknowledged.get(owner, 0) > seen:
-            # Another server has the later increments. It had the reset first, unless it was evicted before.
-            if base_seq:
+            if base_seq and self._has_last_reset(owner, base_seq):
                 return image
             self.inexact[key] = image
             if not self._answers_for(owner):
@@ -179,6 +182,15 @@ class ReplayMerge:
         self.inexact[key] = image
         self._unknown.add(key)
         return None
+
+    def _has_last_reset(self, owner: int, base_seq: int) -> bool:
+        """Return whether a cell's base is from the reset that the cluster has collected, and not from an earlier one.
+
+        RULE: a server had the cell's later increments. If the cluster has collected without them, and without this
+        node, that server was evicted or rolled back. The node may then have missed a reset or a fold of the cell.
+        """
+        collected = max(self._fresh.floor.get(owner, 0), self._resets.retired.get(owner, 0))
+        return self._has_all_collected or collected <= base_seq
 
     def _after_hand_back(self, key: bytes, image: bytes, theirs: bytes) -> bytes:
         """RULE: a hand-back resets the state that the restored server had. The lost reset saw all that was sent."""

@@ -176,6 +176,28 @@ def test_only_the_increments_after_a_lost_reset_count() -> None:
     assert total(fleet.servers[0], "b") == 100
 
 
+@pytest.mark.parametrize("writer", ["device", "server"])
+def test_a_lost_increment_brings_back_nothing_that_the_rolled_back_server_has_reset(writer: str) -> None:
+    fleet = Fleet()
+    device = fleet.device("d", lease=1.0)
+    node = device if writer == "device" else fleet.servers[0]
+    write(node, "b", increment, "c", 1)
+    write(node, "b", reset, "c")
+    write(node, "b", increment, "c", 10)
+    collected(fleet, device)
+    copies = snapshot(fleet)
+    for amount in (100, 1000):
+        write(node, "b", increment, "c", amount)
+        device.sync()
+    device.kill()
+    roll_back(fleet, copies)
+    write(fleet.servers[0], "b", reset, "c")
+    collected(fleet)
+    device.start()
+    collected(fleet, device)
+    assert total(fleet.servers[0], "b") == 0 and device.count("rescued") == 1
+
+
 def test_a_device_follows_restores_and_never_goes_back() -> None:
     fleet = Fleet()
     device = fleet.device("d")
