@@ -361,13 +361,15 @@ class Node(TypedAccessors, BulkCalls):
             raise self.local.refused(error) from None
         self.bucket(bucket).write(cursor.DELETE, place, None)
 
-    def status(self, timeout: float = STATUS_TIMEOUT) -> dict[str, Any]:
+    def status(self, timeout: float = STATUS_TIMEOUT, *, count_lag: bool = True) -> dict[str, Any]:
         """Return the node's status as plain values; docs/reference/python-api.md lists the fields.
 
         If the replication thread is busy for more than `timeout` seconds, its previous figures are returned, and
         `engine_age` gives their age. Raises WaitTimeout if there are none yet, and SignalMisuse.
+
+        Without `count_lag`, the consumers' lags are not counted, which is most of the work on a busy node.
         """
-        snapshot = status(self._resources, self.local, self.notifier, self._net(), timeout)
+        snapshot = status(self._resources, self.local, self.notifier, self._net(), timeout, count_lag)
         return snapshot | {"service": [part.status() for part in list(self.attached)]}
 
     def health(self) -> Health:

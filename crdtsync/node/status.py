@@ -24,7 +24,12 @@ VALUE_SHOWN = 200  # characters of a value
 
 
 def status(
-    resources: Resources, local: LocalReplica, notifier: ChangeNotifier, network: Network, timeout: float
+    resources: Resources,
+    local: LocalReplica,
+    notifier: ChangeNotifier,
+    network: Network,
+    timeout: float,
+    count_lag: bool,
 ) -> dict[str, Any]:
     """Return the status; docs/reference/python-api.md lists its fields. Waits `timeout` seconds for the engine."""
     store, replication = resources.store, network.status(timeout)
@@ -64,7 +69,7 @@ def status(
         "watchers": [
             {"bucket": each.bucket, "prefix": each.prefix, "pending": each.pending} for each in notifier.watchers
         ],
-        "consumers": [consumer._asdict() for consumer in list_consumers(local, None)],
+        "consumers": [consumer._asdict() for consumer in list_consumers(local, None, count=count_lag)],
         "deletion_log_bytes": store.core.deletions.bytes,
         "conflicts": _conflicts(resources),
         "rescue": Rescue(local).names(),
