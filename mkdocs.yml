@@ -61,6 +61,7 @@ nav:
       - guide/hub-history.md
       - guide/hub-changes.md
       - guide/hub-derived.md
+      - guide/hub-flink.md
       - guide/hub-large-values.md
       - guide/connectors.md
       - guide/console.md

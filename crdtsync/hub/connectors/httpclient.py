@@ -53,9 +53,15 @@ class Response:
 class HttpClient:
     """Keeps connections alive, and never retries: the hub does that."""
 
-    def __init__(self, *, timeout: float = 30, ca_file: str = "") -> None:
+    def __init__(self, *, timeout: float = 30, ca_file: str = "", cert_file: str = "", key_file: str = "") -> None:
         limits = urllib3.Timeout(connect=min(timeout, 10), read=timeout)
-        self.pool = urllib3.PoolManager(timeout=limits, retries=False, ca_certs=ca_file or None)
+        self.pool = urllib3.PoolManager(
+            timeout=limits,
+            retries=False,
+            ca_certs=ca_file or None,
+            cert_file=cert_file or None,
+            key_file=key_file or None,
+        )
 
     def request(
         self, method: str, url: str, *,
