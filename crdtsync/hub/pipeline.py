@@ -50,6 +50,7 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Layout, Work, merged_links
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.state import LinkInfo, State
+from crdtsync.hub.terms import require_current_term
 from crdtsync.hub.tracing.context import HISTORY_MAX
 from crdtsync.hub.verification.budget import Budget
 
@@ -177,8 +178,9 @@ class Pipeline:
         return self.standing.merging
 
     def take_standing(self, standing: Standing) -> None:
-        with self.lock:
-            if standing != self.standing:
+        """It waits for the lock only to change something, so that a long unit of work delays no heartbeat."""
+        if standing != self.standing:
+            with self.lock:
                 self.standing = standing
                 self.layouts = {entity: self._layout_of(entity) for entity in self.config.entities}
 
@@ -198,6 +200,7 @@ class Pipeline:
             self._finish(work)
 
     def _finish(self, work: Work) -> None:
+        require_current_term()
         self.committer.post_movements(work)
         for records in work.entities.values():
             for record in list(records.expanded.values()):

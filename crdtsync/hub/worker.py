@@ -18,6 +18,7 @@ from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.state import KEY_BYTES_MAX, merged_prefix
+from crdtsync.hub.terms import current_term
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -58,6 +59,7 @@ class Worker:
         self.details: dict[str, Any] = {}  # what its job adds to its status
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
         self.lender: Callable[[], Worker | None] = lambda: None  # a thread that does its job now, if any
+        self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
         self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
@@ -79,7 +81,7 @@ class Worker:
 
     @property
     def stopping(self) -> bool:
-        return self._stopping.is_set()
+        return self._stopping.is_set() or (self.term is not None and self.term.is_over)
 
     @property
     def paused(self) -> bool:
@@ -123,6 +125,7 @@ class Worker:
             log.debug("%s: closing failed: %s", self.name, type(error).__name__)
 
     def _run(self) -> None:
+        current_term.set(self.term)
         while not self.stopping:
             try:
                 if self.paused:

@@ -17,6 +17,7 @@ from crdtsync.hub.merge.ledgers import add_entries
 from crdtsync.hub.pieces import ids_in
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
+from crdtsync.hub.terms import require_current_term
 
 if TYPE_CHECKING:
     from crdtsync import Consumer, Map
@@ -112,6 +113,7 @@ class Committer:
                 self._update_maps(part.entity, part.updates)
                 for name, entries in part.ledgers.items():
                     add_entries(bucket.map(f"{part.entity}:{part.keys[0]}").ledger(name), entries)
+            require_current_term()  # as late as possible
         for ids in list(self._noted.values()):
             ids.update(id for part in parts for row in part.rows.values() if row for id in ids_in(row))
 

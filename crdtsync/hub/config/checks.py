@@ -16,6 +16,7 @@ from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.leases.settings import mistakes as lease_mistakes
 from crdtsync.hub.mapping.validation import load_schema, threshold
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
@@ -122,6 +123,7 @@ def _settings(config: HubConfig) -> Findings:
         yield ("hub", "tls_cert" if hub.tls_cert else "tls_key"), "Set both tls_cert and tls_key."
     yield from _attempt(("hub", "pii_key" if hub.pii_key else "pii_key_file"), Cipher.of, config)
     yield from _attempt(("hub", "tracing"), destination, hub.tracing)
+    yield from ((("hub", *keys), message) for keys, message in lease_mistakes(hub))
     for index, level in enumerate(hub.escalation):
         keys = ("hub", "escalation", index, "url")
         yield from _attempt(keys, lambda url: check_url("url", url, insecure=hub.insecure), level.url)

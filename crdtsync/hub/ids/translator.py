@@ -22,6 +22,7 @@ from crdtsync.hub.mapping.people import People
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.state import State
+from crdtsync.hub.terms import current_term
 
 
 def connect(
@@ -29,6 +30,7 @@ def connect(
 ) -> Connector:
     """A new instance of a system's connector, which reads and writes records under the hub's keys."""
     connector = connector_with_state(config, system, store)
+    connector.term = current_term.get()
     if has_record is not None:
         connector.has_record = has_record
     if not id_columns(config, system):

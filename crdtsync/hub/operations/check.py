@@ -15,6 +15,7 @@ from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.ids.checks import problems as id_problems
+from crdtsync.hub.leases.settings import coordinator_for
 from crdtsync.hub.spec import HubConfig
 
 Row = dict[str, Any]
@@ -35,8 +36,25 @@ def check(
             yield _finding("error", match[1] if match else str(path), "", match[2] if match else line)
         return
     yield from _file(config)
+    yield from check_coordinator(config) if connect else ()
     for name in config.systems:
         yield from check_system(config, name, connect=connect)
+
+
+def check_coordinator(config: HubConfig) -> Iterator[Row]:
+    """The finding of `check` about etcd or Kubernetes, if the file has leases."""
+    if config.hub.coordination == "majority":
+        return
+    where = config.where("hub", "coordination")
+    try:
+        with closing(coordinator_for(config)) as coordinator:
+            coordinator.check()
+    except ConfigError as error:
+        yield _finding("error", where, "", error.message.removeprefix(f"{where}: "))
+    except Unavailable as error:
+        yield _finding("error", where, "", config.redact(str(error)))
+    else:
+        yield _finding("ok", where, "", f"The hub can keep its leases in {config.hub.coordination}.")
 
 
 def check_system(config: HubConfig, name: str, *, connect: bool = True) -> Iterator[Row]:
@@ -85,10 +103,11 @@ def _connected(connector: Connector) -> Iterator[Problem]:
 
 def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
     system, found = config.systems[name], []
-    if len(set(system.nodes)) == 2 and system.quorum:
+    has_leases = config.hub.coordination != "majority"
+    if len(set(system.nodes)) == 2 and system.quorum and not has_leases:
         message = (
             f"With two `nodes`, {system.nodes[1]} has no majority while {system.nodes[0]} is down, so {name} cannot "
-            "fail over. List a third node as a witness (it needs no hub), or set quorum = false."
+            "fail over. List a third node as a witness (it needs no hub), set `coordination`, or set quorum = false."
         )
         found.append(Problem(message, key="nodes", warning=True))
     if config.flows and not config.flows_of(name):
@@ -99,6 +118,7 @@ def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
             for problem in chain(_connected(connector), id_problems(config, connector)) if connect else ():
                 if problem not in found:
                     found.append(problem)
+            found += connector.check_fence() if connect and has_leases else []
     except Unavailable as error:
         found.append(Problem(str(error)))
     except Exception as error:

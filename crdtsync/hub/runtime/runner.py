@@ -25,7 +25,8 @@ from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
 from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
-from crdtsync.hub.runtime.roles import MERGE, Roles, heartbeat_interval
+from crdtsync.hub.runtime.coordination import coordination_for
+from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.tables.keeper import with_table_keeper
 from crdtsync.hub.tracing.startup import spans_for
@@ -58,7 +59,7 @@ class Hub:
         reconfiguration.check(self.pipeline)
         store_origins(config, self.pipeline.state)
         note_starts(config, self.pipeline.state)
-        self._roles = Roles(self.pipeline.state, config)
+        self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending
         self._stopped, self._started = False, time.time()
@@ -73,6 +74,7 @@ class Hub:
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
             reconfiguration.publish(self.pipeline)
+            self._coordination.start()
             self._beat()
         except BaseException:
             self._shut_down()
@@ -141,6 +143,7 @@ class Hub:
         for worker in workers:
             worker.join(deadline - time.monotonic())
         self._held, self._released = {}, {}
+        self._coordination.stop()
         self.pipeline.stop_merging()
         if self.pipeline.spans:
             self.pipeline.spans.tracer.close()
@@ -153,7 +156,9 @@ class Hub:
             worker.succeeded()
 
     def _beat(self) -> None:
-        wanted, alone = self._roles.wanted(set(self._held)), self._roles.alone
+        self._release(set())
+        terms = self._coordination.terms(set(self._held), set(self._released))
+        wanted, alone = set(terms), self._coordination.roles.alone
         if alone != self.pipeline.standing.alone and MERGE in self._held:
             wanted.discard(MERGE)  # to start again with the threads that several hubs need
         self._release(set(self._held) - wanted)
@@ -167,6 +172,7 @@ class Hub:
         for role in starting:
             self._held[role] = self._workers(role)
             for worker in self._held[role]:
+                worker.term = terms[role]
                 worker.start()
             log.log(logging.DEBUG if alone else logging.INFO, "This node %s", f"runs {role}" if role else "merges")
         for app in self._apps:
@@ -231,8 +237,9 @@ class Hub:
             "format": state.FORMAT,
             "awaited": self._awaited,
         }
-        self.pipeline.state.rows.put(state.HEARTBEATS + self.node.name, beat)
+        self.pipeline.state.rows.put(state.HEARTBEATS + self.node.name, beat | self._coordination.heartbeat())
 
     def workers(self) -> dict[str, dict[str, Any]]:
         """The state of each thread on this node, by names such as `stream/erp` and `out/cache.product`."""
-        return {worker.name: worker.status() for workers in list(self._held.values()) for worker in workers}
+        of_roles = {worker.name: worker.status() for workers in list(self._held.values()) for worker in workers}
+        return of_roles | self._coordination.workers()
