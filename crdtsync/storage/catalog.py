@@ -153,6 +153,12 @@ class Catalog:
                 raise ValueTooLarge(f"The store has {most} buckets with data, which is its limit.", hint=hint)
             self._check_names()
 
+    def is_emptied(self, name: str) -> bool:
+        """Return whether a bucket exists and has no live row."""
+        with self._core.lock:
+            held = self._core.named.get(name)
+            return held is not None and not self._has_data(held)
+
     def _check_names(self) -> None:
         if (count := len(self._core.named)) >= self.names_max():
             hint = "Raise buckets_max on every node, and upgrade any member that has an older version."
@@ -284,7 +290,7 @@ class Catalog:
             before = {} if old is None else old.clock
             if "covered" in bucket.staged:
                 core.deletions.note_resync(bucket.name, before, bucket.clock, bucket.floor)
-            elif not covers(before, bucket.floor):
+            elif "replay" in bucket.staged or not covers(before, bucket.floor):  # a replay discards old tombstones
                 core.deletions.raise_horizon(bucket.name, bucket.floor)
         if old is not None:
             self.drop(old)

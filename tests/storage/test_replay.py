@@ -11,11 +11,12 @@ import pytest
 
 from crdtsync.clocks.hybrid import ms_of_stamp, written_ms
 from crdtsync.devtools.sim.disk import SimCrash
-from crdtsync.errors import BadTransfer, DiskFull, InvariantViolated, RowDamaged
+from crdtsync.errors import BadTransfer, DiskFull, InvariantViolated, RowDamaged, TokenTooOld
 from crdtsync.kernels import row_latest
 from crdtsync.rows import values
 from crdtsync.rows.packed import PackedRows
 from crdtsync.storage.bucket import HIDDEN, Bucket
+from crdtsync.storage.feed.changes import LogScan
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.sync import replay
 from crdtsync.storage.table.encoding import ROWS, physical
@@ -197,6 +198,19 @@ def test_a_copy_that_lacks_a_collected_deletion_is_refused() -> None:
     with pytest.raises(BadTransfer, match="behind this node's GC horizon"):
         refetch(edge, stale)
     assert edge.contents() == {} and edge.store.resync.is_pending(BUCKET)
+
+
+def test_a_feed_cannot_pass_a_tombstone_that_the_replay_has_discarded() -> None:
+    edge, server = pair()
+    server.write(add, "s", 1)
+    sync(edge, server)
+    position = edge.clock
+    server.write(remove, "s", 1)
+    sync(edge, server)
+    assert server.collect()
+    refetch(edge, server)
+    with edge.store.lock, pytest.raises(TokenTooOld):
+        LogScan(edge.store, BUCKET, b"", False, position, 10)
 
 
 def test_a_full_resync_can_take_the_place_of_a_replay() -> None:
