@@ -9,7 +9,8 @@ A count is a level at a time; the latest count supersedes the movements up to an
     1 "m" id            [revision, time, amount]
 
 A count that is dated in the future would hide every movement until then. So the next count on a member replaces it,
-although it is earlier. An edge node does not do that, because its own clock may be the wrong one.
+although it is earlier. A movement that is dated in the future would outlast every count until then, so a count on a
+member dates it anew. An edge node does neither, because its own clock may be the wrong one.
 
 `Total` keeps the sum of the movements up to date, so that reading does not scan them.
 """
@@ -117,15 +118,18 @@ def _count(txn: Txn, place: Place, level: Any, at: Any) -> None:
     is_misdated = not txn.is_edge and stored.at > now + SKEW_MAX
     default = now if is_misdated else _now(txn, place)
     new = Count(default if at is None else times.instant_us(at), check_amount(level, "level"))
-    if is_misdated and new.at <= now + SKEW_MAX:
-        _backdate(txn, place, now + SKEW_MAX, new.at)
-    elif new.at < stored.at or new == stored:
+    replaces_misdated = is_misdated and new.at <= now + SKEW_MAX
+    if not replaces_misdated and (new.at < stored.at or new == stored):
         return
+    if not txn.is_edge and abs(new.at - now) <= SKEW_MAX:
+        _backdate(txn, place, now + SKEW_MAX, new.at)  # they have happened, so a count of the present includes them
+    elif replaces_misdated:
+        _backdate(txn, place, now + SKEW_MAX, now)  # they may have followed a count of the past, so they stay
     put_value(txn, place.prefix + COUNT_TAIL, values.encode(list(new)))
 
 
 def _backdate(txn: Txn, place: Place, beyond: int, to: int) -> None:
-    """Revise the movements that are dated `beyond` a time. They have happened, so the new count includes them."""
+    """Give another time to the movements that are dated `beyond` a time."""
     for rowkey, image in list(rows_below(txn, place.prefix + MOVEMENT_TAIL)):
         movement = _movement_of(image)
         if movement is not None and movement.at > beyond:

@@ -129,13 +129,16 @@ def _post(txn: Txn, before: Any, given: Any) -> Any:
 
 
 def _count(txn: Txn, before: Any, given: Any) -> Any:
-    future = times.datetime_of(txn.now_us() + ledger.SKEW_MAX)
-    if None in before and before[None]["at"] > future and not txn.is_edge:  # the workload gives no future times
-        at = given[1] or times.datetime_of(txn.now_us())
-        backdated = {id: entry | {"at": at} for id, entry in before.items() if entry["at"] > future}
-        return before | backdated | {None: {"level": given[0], "at": at}}
-    level, at = given[0], given[1] or _default_time(txn, before)
-    return before if None in before and before[None]["at"] > at else before | {None: {"level": level, "at": at}}
+    now, skew = times.datetime_of(txn.now_us()), timedelta(microseconds=ledger.SKEW_MAX)
+    # The workload gives no future times, so every count on a member replaces a misdated one.
+    is_misdated = None in before and before[None]["at"] > now + skew and not txn.is_edge
+    at = given[1] or (now if is_misdated else _default_time(txn, before))
+    count = {"level": given[0], "at": at}
+    if None in before and not is_misdated and (before[None]["at"] > at or before[None] == count):
+        return before
+    is_present = abs(at - now) <= skew and not txn.is_edge
+    ahead = {id: entry for id, entry in before.items() if entry["at"] > now + skew and (is_present or is_misdated)}
+    return before | {id: entry | {"at": at if is_present else now} for id, entry in ahead.items()} | {None: count}
 
 
 def _fold(txn: Txn, before: Any, given: Any) -> Any:

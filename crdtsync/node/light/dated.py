@@ -178,12 +178,17 @@ class DatedWrite:
     # -- ledgers
 
     def _ledger_time(self, txn: Txn, place: Place) -> int:
-        """Return the write's time. One that counts as made now follows the latest count, as a default time does."""
+        """Return the write's time. One that counts as made now follows the latest count, as a default time does.
+
+        The sender's later writes follow this one, but must not take the date of a count from a wrong clock.
+        """
         if not self._clamped:
             return self.at_us
         counts = siblings(txn.get(place.prefix + ledger.COUNT_TAIL))
-        self.at_us = max([self.at_us, *(ledger.Count(*count).at + 1 for count in counts)])
-        return self.at_us
+        at_us = max([self.at_us, *(ledger.Count(*count).at + 1 for count in counts)])
+        if at_us <= self._now_us + ledger.SKEW_MAX:
+            self.at_us = at_us
+        return at_us
 
     def _post(self, txn: Txn, place: Place, arguments: list[bytes]) -> None:
         id, amount = arguments_of(arguments, "id", "amount")
@@ -200,4 +205,5 @@ class DatedWrite:
 
     def _count(self, txn: Txn, place: Place, arguments: list[bytes]) -> None:
         arguments_of(arguments, "level")
-        ledger.count(txn, place, [*arguments, values.encode(times.datetime_of(self._ledger_time(txn, place)))])
+        self._ledger_time(txn, place)  # a count from a wrong clock is not followed, but replaced
+        ledger.count(txn, place, [*arguments, values.encode(times.datetime_of(self.at_us))])
