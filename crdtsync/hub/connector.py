@@ -29,6 +29,7 @@ has the checks of what a connector returns.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
@@ -287,6 +288,9 @@ class Connector:
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.
     stream_position: Callable[[], Any] = staticmethod(lambda: None)
+    # Returns a time, by `time.time`: the pages that the hub had stored by then have reached every node that could take
+    # the system over.  Infinity if there is none.  A system that `marks_own_writes` should keep its log of later pages.
+    replicated_until: Callable[[], float] = staticmethod(lambda: math.inf)
     # With `has_json_null`: whether the events of a flow may have `JSON_NULL`.  The hub sets it too.
     keeps_json_null: Callable[[Flow], bool] = staticmethod(lambda _: False)
     # Returns whether release 0.2 may still take over, as during a cluster's upgrade.  It has to read the positions.

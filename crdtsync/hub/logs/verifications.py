@@ -25,6 +25,7 @@ class OpenGap(Struct):
     kinds: list[GapKind]
     reason: str
     since: float
+    at_takeover: bool = False  # it may hide writes of another node, of which this one has no record
 
 
 class Question(Struct):
@@ -59,12 +60,13 @@ def open_gap(store: State, flow: str) -> OpenGap | None:
     return None if row is None else msgspec.convert(row, OpenGap)
 
 
-def note_gap(store: State, flow: str, kind: GapKind, reason: str) -> None:
+def note_gap(store: State, flow: str, kind: GapKind, reason: str, *, at_takeover: bool = False) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
     earlier = open_gap(store, flow) or OpenGap("", [], "", time.time())
     if "restored" in earlier.kinds and kind != "restored":
         reason = earlier.reason
-    gap = OpenGap(state.unique_id(), sorted({*earlier.kinds, kind}), reason[:1000], earlier.since)
+    kinds = sorted({*earlier.kinds, kind})
+    gap = OpenGap(state.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 

@@ -66,6 +66,12 @@ class Conflicts:
         }
         record.merged.conflicts[name], record.merged_changed = ConflictMark(row["id"], kind, since), True
 
+    def add(self, record: Record, name: str, row: dict[str, Any], since: float) -> None:
+        """Put a conflict in the queue whose row was made elsewhere."""
+        self._stats.conflict(record.entity, row["kind"])
+        record.rows[state.OPEN_CONFLICTS + row["id"]] = row
+        record.merged.conflicts[name], record.merged_changed = ConflictMark(row["id"], row["kind"], since), True
+
     def close(self, record: Record, name: str, status: str, value: Any, *, by: str = "", reason: str = "") -> None:
         """Move the field's open conflict, if any, to the log.  `status` is `resolved` or `lapsed`."""
         if row := self._open_row(record, name):

@@ -29,6 +29,13 @@ def level_at_count(work: Work, record: Record, names: Sequence[str]) -> int:
     return sum(level_of(work, record, name) for name in names) - later
 
 
+def level_at(work: Work, record: Record, name: str, moment: float) -> int:
+    """Without the movements after a time that follows the latest count.  It reads all the ledger's entries."""
+    entries = work.state.bucket.map(record.name).ledger(name).entries
+    later = sum(entry["amount"] for entry in entries if "id" in entry and entry["at"].timestamp() > moment)
+    return level_of(work, record, name) - later
+
+
 def is_counted(record: Record, name: str) -> bool:
     """As of the last merge."""
     winner = record.merged.winners.get(name)

@@ -26,6 +26,11 @@ def next_version(version: int) -> int:
     return max(version + VERSION_STEP, time.time_ns() // (1000 * VERSION_STEP) * VERSION_STEP)
 
 
+def doubt_name(field: str, link: str) -> str:
+    """In place of a field, for a conflict about whether one link's level is a count.  It holds no other link."""
+    return f"{field}@{link}"
+
+
 def parking_key(key: str, version: int) -> str:
     return PARKING + state.digest(key, version)[:16]
 
@@ -112,6 +117,10 @@ class Merged(Published):
     def held(self, name: str) -> bool:
         """Whether a field waits for a person.  Two-way systems keep their own values meanwhile."""
         return bool(self.conflicts and self.holding(name))
+
+    def held_in(self, link: str, name: str) -> bool:
+        """Like `held`, and also while a person has to say whether this link's level is a count."""
+        return bool(self.conflicts and (self.holding(name) or self.open_conflict(doubt_name(name, link))))
 
     def holding(self, name: str) -> str:
         """The id of the conflict that a field waits for, or ""."""
