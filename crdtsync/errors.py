@@ -354,7 +354,7 @@ class IndexFailed(EnvironmentFault):
 
 
 class Unreachable(EnvironmentFault):
-    """None of the client's nodes responds, or none of them serves data."""
+    """None of the client's nodes responds or serves data, or a member that is called does not respond."""
 
     hint = "Check that a node with serve= is running at that address and is reachable from here."
     exit_code = 3
@@ -382,6 +382,13 @@ class OutcomeUnknown(EnvironmentFault):
             message, hint=f"Repeat it at {address} with request_id={request_id!r}; that node applies it only once."
         )
         self.node, self.address, self.bucket, self.request_id = node, address, bucket, request_id
+
+
+class CallFailed(EnvironmentFault):
+    """The handler of a call between members raised an exception."""
+
+    hint = "The log of the member that was called has the details."
+    changed = "The handler may have done part of its work."
 
 
 class Denied(EnvironmentFault):

@@ -43,7 +43,7 @@ ARROWS = {
     "handles": DATATYPES,
     "storage": DATATYPES,
     "replication": DATATYPES,
-    "security": LEAVES | {"http_proxy"},
+    "security": LEAVES | {"http_proxy", "membership.workers"},
     "transport": LEAVES | {"http_proxy", "security", "replication.messages", "rows.packed", "membership.records"},
     "backup": DATATYPES | {"storage"},
     "query": ROWS | {"storage.util.atomic_file"},

@@ -19,7 +19,7 @@ POLICY_BUCKET, AUDIT_BUCKET, RESERVED_BUCKETS = keys.POLICY_BUCKET, keys.AUDIT_B
 HUB_PREFIX = "~hub/"
 HUB_CONSUMERS = ("hub:", "hub-records:", "hub-links:")  # how the names of its consumers start
 HUB_ACTION = {READ: VIEW_HUB, WRITE: OPERATE_HUB}
-_HUB_BUCKET = re.compile(r"~hub(-[0-9a-f]{8})?")
+_HUB_BUCKET = re.compile(r"~hub(-[0-9a-f]{8})?|~partition-.+-log")
 
 
 def is_hub_state(bucket: str, key: str) -> bool:

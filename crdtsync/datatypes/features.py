@@ -17,7 +17,8 @@ from crdtsync.rows.packed import PackedRows
 
 _OF_TYPE = {code[0]: info.feature for code, info in TYPES.items() if info.feature}
 EMPTIED_BUCKETS = "emptied_buckets"  # the node accepts lists of up to `bucket_names_max` buckets
-SUPPORTED: tuple[str, ...] = tuple(sorted({*_OF_TYPE.values(), *values.FEATURES, EMPTIED_BUCKETS, "placement", "edge"}))
+_OF_PROTOCOL = (EMPTIED_BUCKETS, "placement", "edge", "partitions")
+SUPPORTED: tuple[str, ...] = tuple(sorted({*_OF_TYPE.values(), *values.FEATURES, *_OF_PROTOCOL}))
 NAMES_SHOWN = 3  # members named in one message
 _NONE: frozenset[str] = frozenset()
 _SETS = b"so"  # type bytes of the rows whose key ends with an encoded element

@@ -1,7 +1,10 @@
 """Placement: which members hold which buckets, as a function of the member list.
 
 A pattern is a bucket's name, or a prefix followed by `*`. Two patterns are therefore either disjoint or nested. A
-member record without a `Holding` holds every bucket. Every member holds the reserved buckets.
+member record without a `Holding` has the pattern `*`. Every member holds the reserved buckets.
+
+RULE: a bucket whose name starts with `~partition-` is matched only by a pattern that starts so too. These are the
+partitions of a hub, which share no work if every member that holds "everything" has to copy them.
 """
 
 from __future__ import annotations
@@ -12,8 +15,11 @@ from functools import cached_property, lru_cache
 import msgspec
 
 from crdtsync.membership.records import EVERYTHING, EVICTED, JOINING, MEMBER, Holding, MemberRecord, Members, Patterns
+from crdtsync.membership.workers import is_worker
 
 FEATURE = "placement"
+PARTITIONS_FEATURE = "partitions"  # the rule for partition buckets, and the rules for workers
+PARTITION = "~partition-"  # prefix of the buckets that `*` does not match
 RESERVED = "~crdtsync-"  # prefix of the buckets that every member holds
 PATTERNS_MAX = 256  # patterns that a user may give one node
 PATTERN_BYTES_MAX = 64  # without the *
@@ -28,20 +34,36 @@ def matches(patterns: Iterable[str] | None, bucket: str) -> bool:
     """Return whether one of the patterns matches a bucket's name. None matches every bucket."""
     if patterns is None:
         return True
-    names, prefixes = _compiled(tuple(patterns))
+    names, prefixes = _compiled(tuple(patterns), bucket.startswith(PARTITION))
     return bucket in names or bucket.startswith(prefixes)
 
 
 @lru_cache(maxsize=2048)
-def _compiled(patterns: Patterns) -> tuple[frozenset[str], tuple[str, ...]]:
-    return frozenset(patterns), tuple(pattern[:-1] for pattern in patterns if pattern.endswith("*"))
+def _compiled(patterns: Patterns, for_partition: bool) -> tuple[frozenset[str], tuple[str, ...]]:
+    usable = partition_patterns(patterns) if for_partition else patterns
+    return frozenset(usable), tuple(pattern[:-1] for pattern in usable if pattern.endswith("*"))
+
+
+def partition_patterns(patterns: Iterable[str]) -> Patterns:
+    """Return those of the patterns, or bucket names, that stand for partitions."""
+    return tuple(pattern for pattern in patterns if pattern.startswith(PARTITION))
+
+
+def uses_partitions(node: str, patterns: Iterable[str]) -> bool:
+    """Return whether a member with this name and these patterns needs PARTITIONS_FEATURE of all the others."""
+    return is_worker(node) or bool(partition_patterns(patterns))
+
+
+def partitions_unsupported(node: str, old: Iterable[str]) -> str:
+    """Return the reason why a node that uses partitions is refused."""
+    return f"{node!r} cannot hold partitions or be a worker, because the version of {listing(old)} has neither"
 
 
 def subsumes(patterns: Iterable[str], pattern: str) -> bool:
     """Return whether `patterns` match every bucket that `pattern` matches."""
     if not pattern.endswith("*"):
         return matches(patterns, pattern)
-    return pattern[:-1].startswith(_compiled(tuple(patterns))[1])
+    return pattern[:-1].startswith(_compiled(tuple(patterns), pattern.startswith(PARTITION))[1])
 
 
 def normalized(patterns: Iterable[str]) -> Patterns:
@@ -53,7 +75,8 @@ def normalized(patterns: Iterable[str]) -> Patterns:
 def _wider(pattern: str) -> list[str]:
     """Return all other patterns that subsume this one."""
     longest = len(pattern) - 1 if pattern.endswith("*") else len(pattern) + 1
-    return [pattern[:length] + "*" for length in range(longest)]
+    shortest = len(PARTITION) if pattern.startswith(PARTITION) else 0
+    return [pattern[:length] + "*" for length in range(shortest, longest)]
 
 
 def intersection(ours: Iterable[str], theirs: Iterable[str]) -> Patterns:
@@ -103,14 +126,19 @@ def listing(names: Iterable[str]) -> str:
 
 
 def is_full(holding: Holding | None) -> bool:
-    """Return whether a member with this holding holds every bucket."""
+    """Return whether a holding says no more than a record without one."""
     return holding is None or holding.wanted == holding.ready == EVERYTHING
+
+
+def holds_everything(holding: Holding | None) -> bool:
+    """Return whether a member with this holding holds every bucket that is not a partition."""
+    return holding is None or ("*" in holding.wanted and "*" in holding.ready)
 
 
 def access_of(holding: Holding | None, bucket: str) -> str:
     """Return HELD, LOADING, DROPPING or ABSENT for a bucket on a member with this holding."""
     if holding is None or bucket.startswith(RESERVED):
-        return HELD
+        return ABSENT if bucket.startswith(PARTITION) else HELD
     if matches(holding.wanted, bucket):
         return HELD if matches(holding.ready, bucket) else LOADING
     return DROPPING if matches(holding.ready, bucket) else ABSENT
@@ -131,8 +159,13 @@ class Placement:
 
     @cached_property
     def partial(self) -> bool:
-        """Whether some member or joiner does not hold everything, or has not at some time since it started."""
+        """Whether some member or joiner has other patterns than `*`, or has had at some time since it started."""
         return any(r.holding is not None and r.state in (JOINING, MEMBER) for r in self.members.values())
+
+    @cached_property
+    def has_partitions(self) -> bool:
+        """Whether some member or joiner names a partition or is a worker."""
+        return any(uses_partitions(node, (*one.wanted, *one.ready)) for node, one in self.holdings.items())
 
     @cached_property
     def outline(self) -> dict[str, tuple[str, Holding]]:

@@ -1,7 +1,8 @@
 """Eviction by majority vote, as functions of a member list.
 
 A proposal is open while its proposer's record holds it. A vote is a copy of the proposal in another member's record.
-Only the proposer performs the eviction, once more than half of the counted nodes have voted. The victim does not vote.
+Only the proposer performs the eviction, once more than half of the counted nodes have voted. The victim does not vote,
+and workers neither vote nor count.
 
 RULE: a member is bound by at most one proposal, its own included, until it learns the outcome.
 RULE: a vote is valid for one configuration (set of counted nodes), which proposer and voter must share.
@@ -13,10 +14,21 @@ evict B, B evict C and C evict A concurrently, leaving no member to resync from.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from hashlib import blake2b
 
 from crdtsync.membership.records import JOINING, MEMBER, Ballot, MemberRecord, Members, counted
+from crdtsync.membership.workers import is_worker, without_workers
+
+
+def is_majority(members: Members, names: Iterable[str]) -> bool:
+    """Return whether these distinct nodes are more than half of the electorate."""
+    return 2 * len(without_workers(names)) > len(electorate(members))
+
+
+def electorate(members: Members) -> list[str]:
+    """Return the counted nodes that have a vote."""
+    return without_workers(counted(members))
 
 
 def config_of(members: Members) -> int:
@@ -67,6 +79,8 @@ def binding(members: Members, node: str) -> Ballot | None:
 
 def electable(members: Members, node: str, agrees: Callable[[Ballot], bool] = lambda ballot: True) -> Ballot | None:
     """Return a proposal that `node` may vote for now and that `agrees` accepts, if any."""
+    if is_worker(node):
+        return None
     bound, config = binding(members, node), None
     for name in sorted(name for name, record in members.items() if record.ballot is not None):
         ballot = proposal(members, name) if name != node else None
@@ -100,7 +114,7 @@ def voters(members: Members, ballot: Ballot) -> list[str]:
 
 def carried(members: Members, ballot: Ballot) -> bool:
     """Return whether a majority of the counted nodes has voted for `ballot` in the current configuration."""
-    return ballot.config == config_of(members) and 2 * len(voters(members, ballot)) > len(counted(members))
+    return ballot.config == config_of(members) and is_majority(members, voters(members, ballot))
 
 
 def hopeless(members: Members, ballot: Ballot) -> bool:
@@ -109,7 +123,7 @@ def hopeless(members: Members, ballot: Ballot) -> bool:
         name for name, record in members.items()
         if record.state == MEMBER and name != ballot.victim and binding(members, name) in (None, ballot)
     ]  # fmt: skip
-    return 2 * len(free) <= len(counted(members))
+    return not is_majority(members, free)
 
 
 def given_up(own: MemberRecord, ballot: Ballot) -> bool:

@@ -21,6 +21,7 @@ from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.records import FAST
 from crdtsync.handles.removal import remove_in_steps
 from crdtsync.kernels import Handles, maps_read, row_dead
+from crdtsync.membership.placement import PARTITION
 from crdtsync.node import bulk_reads, large_reads
 from crdtsync.node.bulk_reads import COUNTERS, SINGLE
 from crdtsync.node.consumers import Consumer
@@ -57,6 +58,8 @@ class Bucket(TypedAccessors, BulkCalls):
 
     def __init__(self, local: LocalReplica, name: str) -> None:
         self.name = name
+        if name.startswith(PARTITION):
+            local.holdings.guard_partitions()
         self._local = local
         self._store = local.store
         self._sync_each = local.config.durability == "each"

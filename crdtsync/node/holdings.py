@@ -2,7 +2,8 @@
 
 The engine decides the access to each bucket, and every check asks it under the store lock. The engine changes its
 answer before it takes that lock to hand a bucket over or delete it. So a write either is part of the handover or is
-refused, and a read never sees a deleted copy. A node that holds everything skips the checks.
+refused, and a read never sees a deleted copy. A node that holds everything skips the checks, until it is asked for a
+partition, which "everything" does not include.
 """
 
 from __future__ import annotations
@@ -16,14 +17,16 @@ from crdtsync.membership.placement import (
     FULL,
     HELD,
     LOADING,
+    PARTITION,
     READ_ONLY,
     RESERVED,
     Placement,
     listing,
     matches,
+    partition_patterns,
     subsumes,
 )
-from crdtsync.membership.records import Holding
+from crdtsync.membership.records import Holding, Patterns
 from crdtsync.replication.peers import MEMBER
 
 if TYPE_CHECKING:
@@ -41,6 +44,8 @@ class Holdings:
         self.version = 0  # changes whenever the buckets of this node may have
         self.listeners: list[Callable[[], None]] = []  # called under the store lock when the placement has changed
         self._had_all = True
+        self._had_partitions: tuple[Patterns, Patterns] = ((), ())
+        self._guards_partitions = False
 
     # -- following the engine
 
@@ -49,15 +54,24 @@ class Holdings:
         with self._store.lock:
             self.checked, self._store.core.writer.admits = True, self._admits
 
+    def guard_partitions(self) -> None:
+        """Turn the checks on for good. Call it before the first use of a partition's bucket."""
+        with self._store.lock:
+            self._guards_partitions = True
+            self.restrict()
+
     def refresh(self) -> None:
         """Follow a change of the engine's state or placement. Call it on the engine's thread."""
         engine = self._local.engine
         with self._store.lock:  # which also invalidates the values that handles have cached
-            has_all = self._holds_all()
-            if not (has_all and self._had_all):
+            has_all, own = self._holds_all(), self.own()
+            partitions = partition_patterns(own.wanted), partition_patterns(own.ready)
+            if not (has_all and self._had_all) or partitions != self._had_partitions:
                 self.version += 1
-            self._had_all = has_all
-            if not has_all or (engine is not None and engine.state != MEMBER):  # a join may change the placement
+            self._had_all, self._had_partitions = has_all, partitions
+            self._guards_partitions |= any(partitions)
+            is_joining = engine is not None and engine.state != MEMBER  # a join may change the placement
+            if not has_all or is_joining or self._guards_partitions:
                 self.restrict()
             elif self.checked:
                 self.checked, self._store.core.writer.admits = False, None
@@ -71,12 +85,14 @@ class Holdings:
 
     @property
     def all(self) -> bool:
-        """Whether this node holds every bucket."""
+        """Whether this node holds every bucket that is not a partition."""
         return not self.checked or self._holds_all()
 
     def access(self, bucket: str) -> str:
         """Return "held", "read_only", "loading", "dropping" or "absent"."""
         engine = self._local.engine
+        if engine is not None and bucket.startswith(PARTITION):
+            return engine.access(bucket)
         return engine.access(bucket) if self.checked and engine is not None and not engine.holds_all else HELD
 
     def patterns(self) -> tuple[str, ...]:
@@ -90,6 +106,13 @@ class Holdings:
             return FULL
         holding: Holding | None = engine.holding() if self._local.config.is_edge else engine.ctx.replica.holding()
         return holding or FULL
+
+    def holders(self, bucket: str) -> tuple[str, ...]:
+        """Return the sorted members that serve reads and writes of a bucket, as far as this node knows."""
+        node = self._store.node
+        others = [name for name in self.placement().ready_holders(bucket) if name != node]
+        is_holder = not self._local.config.is_edge and self.writable(bucket)
+        return tuple(sorted([*others, node] if is_holder else others))
 
     def has_all_it_can_get(self) -> bool:
         """Return whether this is an edge node that has copied all of its patterns that its role and servers offer."""

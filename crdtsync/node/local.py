@@ -52,7 +52,7 @@ class LocalReplica:
         self.batch_bytes_max = config.cluster.batch_bytes_max
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
-        self.holdings = Holdings(self)
+        self.holdings: Holdings = Holdings(self)
         self.notifier: ChangeNotifier = ChangeNotifier(store)
         self.sessions: Sessions = Sessions(self, self.notifier)
         self.queries = Queries(self, directory)

@@ -31,6 +31,7 @@ from crdtsync.errors import (
 )
 from crdtsync.kernels import wall_ms
 from crdtsync.node import role
+from crdtsync.node.calls import Calls
 from crdtsync.node.engine_thread import EngineLoop, Shortcut
 from crdtsync.node.exchange import Exchange, SyncProgress
 from crdtsync.node.local import LocalReplica
@@ -83,6 +84,7 @@ class Network:
         self.first_sync = self._config.is_edge and not role.read(self._store).synced  # `start` waits for it
         self._networked = bool(self._config.listen) or self._config.is_edge
         self._transport = self._make_transport(transport)
+        self.calls = Calls(local, self._transport if self._networked else None)
         self._loop = EngineLoop(self._transport, self._store.counters)
         self._engine: Engine | None = None
         self._snapshot: dict[str, Any] = {}  # the engine's part of the last status
@@ -493,6 +495,7 @@ class Network:
         """Push unsent writes for up to `close_timeout` seconds, say goodbye to the peers, and stop."""
         with ExitStack() as steps:  # every step runs even if an earlier one raises, including on ^C
             steps.callback(self._transport.stop)
+            steps.callback(self.calls.close)
             if self._loop.started():
                 steps.callback(self._mark_stopped)
                 steps.callback(self._loop.stop)

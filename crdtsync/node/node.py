@@ -21,6 +21,7 @@ from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo
 from crdtsync.keywords import OpenSettings
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
+from crdtsync.node.calls import Answering, Handler
 from crdtsync.node.consumers import Consumer, list_consumers
 from crdtsync.node.exchange import SyncProgress
 from crdtsync.node.health import Health, health
@@ -445,6 +446,32 @@ class Node(TypedAccessors, BulkCalls):
         except ConfigError as error:
             raise self.local.refused(error) from None
         network.set_buckets(tuple(wanted), force, timeout)
+
+    def holders(self, bucket: str) -> tuple[str, ...]:
+        """Return the sorted members that hold a complete copy of a bucket and take writes to it, reachable or not."""
+        self._net()
+        return self.local.holdings.holders(self.bucket(bucket).name)
+
+    # -- calls between members
+
+    def call(self, member: str, name: str, request: bytes, *, timeout: float) -> bytes:
+        """Run the handler that `member` has registered under `name`, and return its answer. `timeout` is in seconds.
+
+        The request is sent at most once. It and the answer may have 16 MiB, and at most `message_bytes_max`. A call to
+        this node itself runs the handler in the calling thread, without a time limit.
+
+        After Unreachable, DeadlineExceeded and CallFailed (the handler raised), the handler may have run. It has not
+        after NotOffered (no such handler), ServerBusy, Denied (the other node does not count this one as a member),
+        UnsupportedByMember, MembershipMisuse (one of the two is no member) and ValueTooLarge.
+        """
+        return self._net().calls.call(member, name, request, timeout)
+
+    def answer(self, name: str, handler: Handler) -> Answering:
+        """Answer other members' calls of `name` with `handler(caller, request)`, until the result is closed.
+
+        Handlers run in a pool of threads, several at once, and may block. Raises Misuse if the name has a handler.
+        """
+        return self._net().calls.answer(name, handler)
 
     # -- membership
 

@@ -11,6 +11,7 @@ import msgspec
 
 from crdtsync.config import Config
 from crdtsync.errors import CertificateError, ConfigError
+from crdtsync.membership.workers import parent_of
 from crdtsync.node import role
 from crdtsync.portable import patched_by_gevent
 from crdtsync.storage.background import Background
@@ -69,10 +70,10 @@ def load_tls(config: Config, path: str | os.PathLike[str] | None = None) -> TlsF
                 f"tls_cert: {config.tls_cert!r} is for {files.identity}, not for a node.",
                 hint='Set role="edge" (--role edge). A member needs a certificate from `crdtsync tls node`.',
             )
-        files.require(EDGE if config.is_edge else NODE, config.name or None)
+        files.require(EDGE if config.is_edge else NODE, parent_of(config.name) or None)
     return files
 
 
 def named(config: Config, files: TlsFiles | None) -> Config:
-    """Return the settings with the node name taken from the certificate, if there is one."""
-    return config if files is None else msgspec.structs.replace(config, name=files.identity.name)
+    """Return the settings with the node name taken from the certificate, if there is one. A worker keeps its name."""
+    return config if files is None or config.name else msgspec.structs.replace(config, name=files.identity.name)

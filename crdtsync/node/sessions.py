@@ -106,7 +106,7 @@ class Sessions:
     def _binding(self, wanted: Clocks) -> Iterable[tuple[str, dict[int, int]]]:
         """Return the entries that set a condition: a token sets none on a bucket that this node does not hold."""
         holdings = self._local.holdings
-        return wanted.items() if holdings.all else [each for each in wanted.items() if not holdings.absent(each[0])]
+        return [each for each in wanted.items() if not holdings.absent(each[0])]
 
     def raise_if_lost(self, wanted: Clocks) -> None:
         """Raise TokenLost if the missing events can never arrive, or Closed if the node is closed."""

@@ -148,9 +148,10 @@ class Context:
     def interest(self, node: str) -> Callable[[str], bool] | None:
         """Return a test for the buckets that a peer holds, or None if all buckets concern it."""
         record = self.record(node)
-        if record is None or record.holding is None or not self.is_counted(node):
+        placement = self.replica.placement()
+        if record is None or (record.holding is None and not placement.has_partitions) or not self.is_counted(node):
             return None
-        return partial(self.replica.placement().holds, node)
+        return partial(placement.holds, node)
 
     def peer(self, node: str) -> Peer:
         """Return the peer with this name, creating it on first use."""

@@ -282,7 +282,7 @@ class Engine:
 
     @property
     def holds_all(self) -> bool:
-        """Whether `access` is "held" for every name. This ends only in `set_buckets`, or while bootstrapping."""
+        """Whether `access` is "held" for all but partitions. This ends only in `set_buckets`, or in a bootstrap."""
         return self.holdings.holds_all
 
     def placement(self) -> Placement:

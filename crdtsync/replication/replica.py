@@ -190,8 +190,7 @@ class Replica:
 
     def has_copy(self, bucket: str) -> bool:
         """Return whether this node replicates a bucket: it has finished loading it, and has not dropped it."""
-        holding = self.holding()
-        return holding is None or access_of(holding, bucket) in (HELD, DROPPING)
+        return access_of(self.holding(), bucket) in (HELD, DROPPING)
 
     def copies(self) -> list[str]:
         """Return the sorted local buckets for which `has_copy` is true."""

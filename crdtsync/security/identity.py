@@ -24,6 +24,7 @@ import msgspec
 
 from crdtsync.config import EDGE_ROLE
 from crdtsync.errors import BadIdentity
+from crdtsync.membership.workers import parent_of
 
 NODE, CLIENT, OPERATOR, EDGE = "node", "client", "operator", "edge"
 ROLES = (NODE, CLIENT, OPERATOR)  # the roles that may use the Data service
@@ -88,8 +89,9 @@ def server_name(node: str) -> str:
     """Return the DNS name that only this node's certificate has.
 
     A node name that is a lower-case DNS label is used as is. Any other is replaced by its SHA-256, because DNS names
-    are case-insensitive and labels have at most 63 characters.
+    are case-insensitive and labels have at most 63 characters. A worker has its parent's certificate.
     """
+    node = parent_of(node)
     if _LABEL.fullmatch(node) and len(node) <= 63 and not node.startswith(_HASHED):
         return f"{node}.{ANY_NODE}"
     digest = base64.b32encode(hashlib.sha256(node.encode()).digest()).decode().rstrip("=").lower()

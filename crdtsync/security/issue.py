@@ -13,6 +13,7 @@ import msgspec
 
 from crdtsync.config import check_edge_role
 from crdtsync.errors import CertificateError
+from crdtsync.membership.workers import is_worker
 from crdtsync.security.identity import ANY_NODE, EDGE, NAME_BYTES, NODE, Identity, parse_uri, server_name
 from crdtsync.security.x509 import (
     CertificateIssuerPrivateKeyTypes,
@@ -60,6 +61,9 @@ def issue(authority: Pair, identity: Identity, hosts: Iterable[str], days: float
     if parse_uri(identity.uri) != identity:
         rule = f"use 1 to {NAME_BYTES} bytes of UTF-8, without NUL" + (' or "*"' if identity.role == EDGE else "")
         raise CertificateError(f"{identity.name!r} is not a valid name: {rule}.", hint="")
+    if identity.role in (NODE, EDGE) and is_worker(identity.name):
+        text = f"{identity.name!r} is the name of a worker, which uses the certificate of its node."
+        raise CertificateError(text, hint="")
     ca, ca_key = read_pair(authority)
     _check_not_expired(ca, authority.path)
     key = ec.generate_private_key(ec.SECP256R1())

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.access import ANONYMOUS, READ, RESERVED_BUCKETS, VIEW_CLUSTER, Principal
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
+from crdtsync.membership.placement import PARTITION
 from crdtsync.rows.keys import check_bucket
 from crdtsync.service.apply import Applier
 from crdtsync.service.apply_stream import ApplyStream
@@ -102,7 +103,7 @@ class Data:
 
     def _check_held(self, bucket: str) -> None:
         """Raise BucketNotHeld unless this node can read the bucket. An empty name sets no condition."""
-        if bucket and not self._node.local.holdings.all:
+        if bucket and (bucket.startswith(PARTITION) or not self._node.local.holdings.all):
             self._node.local.holdings.check_read(check_bucket(bucket))
 
     # -- writing

@@ -16,6 +16,7 @@ CONNECTION_AGE_FACTOR = 1.2  # the server closes a connection that is this many 
 # gRPC accepts frames up to this multiple of message_bytes_max, so that our decoder can reject them with a clear error.
 # When gRPC itself rejects a larger frame, only the sender learns why, and a receiving server sees no error at all.
 RECEIVE_LIMIT_FACTOR = 2
+CALL_HEADER_BYTES = 1024  # what a call between members adds to its body
 
 
 def resolve_listen_address(what: str, address: str, insecure: bool) -> str:
@@ -63,7 +64,7 @@ def dial_target(address: str, config: Config) -> tuple[str, list[tuple[str, Any]
 def _common_options(config: Config) -> list[tuple[str, Any]]:
     return [
         ("grpc.max_receive_message_length", RECEIVE_LIMIT_FACTOR * config.message_bytes_max),
-        ("grpc.max_send_message_length", config.message_bytes_max),
+        ("grpc.max_send_message_length", config.message_bytes_max + CALL_HEADER_BYTES),
         ("grpc.max_metadata_size", 8192),
         ("grpc.absolute_max_metadata_size", 16384),
         ("grpc.keepalive_time_ms", milliseconds(config.keepalive_interval)),

@@ -5,7 +5,9 @@ from __future__ import annotations
 import logging
 import threading
 from collections import Counter
-from typing import Any, Protocol
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
@@ -83,6 +85,42 @@ class Transport(Protocol):
         """Disconnect all links and close the port. No event is reported after this returns. Idempotent."""
 
 
+class Call(msgspec.Struct, frozen=True):
+    """A request of one member to a named handler of another."""
+
+    cluster: int
+    caller: str
+    epoch: int  # of the caller's member record
+    callee: str
+    name: str
+    body: bytes
+
+
+class Reply(msgspec.Struct, frozen=True):
+    """The answer to a Call: a body, or the name of an error class and a message."""
+
+    body: bytes = b""
+    error: str = ""
+    message: str = ""
+
+
+# Starts to answer a call, without blocking or raising. The text is the name in the caller's certificate, or "".
+Answerer = Callable[[Call, str], Future[Reply]]
+
+
+@runtime_checkable
+class CallTransport(Protocol):
+    """A transport that also carries calls between members."""
+
+    answerer: Answerer | None  # None until the node has started
+
+    def call(self, address: str, call: Call, timeout: float) -> Reply:
+        """Send a call, at most once, and wait for the reply.
+
+        Raises Unreachable, DeadlineExceeded, UnsupportedByMember and Denied.
+        """
+
+
 class Traffic(msgspec.Struct):
     """Traffic totals of one link. Byte counts include gRPC's message prefix but not HTTP/2 or TCP overhead."""
 
@@ -102,6 +140,7 @@ class BaseTransport:
 
     def __init__(self, config: Config) -> None:
         self.counters: Counter[str] = Counter()
+        self.answerer: Answerer | None = None
         self._config = config
         self._count_lock = threading.RLock()  # reentrant: a signal handler may read the status while the lock is held
 

@@ -96,14 +96,15 @@ class Encryption:
             log.warning("This node %s %s without TLS (insecure=True). Anyone on the network can read and change the "
                         "data. Set tls_ca, tls_cert and tls_key.", what, address)  # fmt: skip
 
-    def caller(self, context: Any) -> tuple[str, str | None]:
+    def caller(self, context: Any, *, first: bool = True) -> tuple[str, str | None]:
         """Return the calling node's name and edge role, or ("", None) without TLS. A member has the role None.
 
-        Raises BadIdentity if the caller is not a node.
+        `first` says whether this is the first call on its connection. Raises BadIdentity if the caller is not a node.
         """
         if self.files is None:
             return "", None
-        self._handshakes.arrived()
+        if first:
+            self._handshakes.arrived()
         identity = caller(context, edges=True)
         if identity.role not in (NODE, EDGE):
             raise BadIdentity(f"The certificate belongs to {identity}, but only nodes may replicate.", hint="")
@@ -127,15 +128,15 @@ class Encryption:
             return [""]
         return ["", host] if self._hellos.get(address) == "" else [host, ""]
 
-    def channel(self, target: str, options: list[tuple[str, Any]], node: str, host: str) -> Any:
+    def channel(self, target: str, options: list[tuple[str, Any]], node: str, host: str, api: Any = aio) -> Any:
         """Open a channel that accepts only the certificate of `node`, or of any node if `node` is "".
 
-        `host` is one of `hellos`.
+        `host` is one of `hellos`. `api` is the module `grpc.aio`, or `grpc` for a blocking channel.
         """
         if self.files is None:
-            return aio.insecure_channel(target, options)
+            return api.insecure_channel(target, options)
         name = name_options(self.expected(node), host)
-        return aio.secure_channel(target, channel_credentials(self.files), [*options, *name])
+        return api.secure_channel(target, channel_credentials(self.files), [*options, *name])
 
     def expected(self, node: str) -> str:
         """Return the DNS name that the peer's certificate must have, or "" without TLS."""

@@ -29,7 +29,8 @@ from crdtsync.security.hello import is_handshake_failure
 from crdtsync.security.identity import NAME_BYTES
 from crdtsync.transport import compression
 from crdtsync.transport.addresses import CLIENT_PORT, dial_target, resolve_listen_address, server_options
-from crdtsync.transport.base import BaseTransport, TransportEvents
+from crdtsync.transport.base import BaseTransport, Call, Reply, TransportEvents
+from crdtsync.transport.calls import CALL, Callee, Caller
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.link import Link, Stream
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_mailbox
@@ -57,6 +58,7 @@ class GrpcTransport(BaseTransport):
         check_process()
         super().__init__(config)
         self._tls = Encryption(config, tls, self.count)
+        self._calls_out, self.calls_in = Caller(config, self._tls), Callee(self, self._tls)
         self._zstd = compression.is_enabled(config)
         self._address = ""
         self._outages = Outages(config)
@@ -126,6 +128,10 @@ class GrpcTransport(BaseTransport):
         self.count("bytes_after_compression", len(frame))
         return frame
 
+    def call(self, address: str, call: Call, timeout: float) -> Reply:
+        """See `base.CallTransport`."""
+        return self._calls_out.call(address, call, timeout)
+
     def pause(self, link: int) -> None:
         self._call_soon(lambda: self._on_link(link, Link.pause))
 
@@ -154,6 +160,7 @@ class GrpcTransport(BaseTransport):
             state, self._state = self._state, "stopped"
             if state == "running":
                 _running.discard(self)
+                self._calls_out.close()
                 self._tls.stop(self._renew_soon)
                 self._run_on_loop(self._shut_down())
 
@@ -359,6 +366,7 @@ class GrpcTransport(BaseTransport):
     async def _shut_down(self) -> None:
         if self._address:
             self._handshake_watcher.cancel()
+        self.calls_in.stop()
         for link in list(self._links.values()):
             link.close("stopped")
         deadline = self._loop.time() + self._config.link_drain_timeout
@@ -392,6 +400,8 @@ class Handlers:
             return None
         if handler_call_details.method == INTRODUCE and transport.encrypted:
             return grpc.unary_unary_rpc_method_handler(transport.introduce)
+        if handler_call_details.method == CALL:
+            return grpc.unary_unary_rpc_method_handler(transport.calls_in.handle)
         if handler_call_details.method != EXCHANGE:
             transport.count("unknown_methods")
             return None

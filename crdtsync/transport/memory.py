@@ -19,9 +19,18 @@ from typing import Any
 import msgspec
 
 from crdtsync.config import Config, check_address, split_address
-from crdtsync.errors import BadFrame, Closed, CrdtsyncError, ListenFailed
+from crdtsync.errors import BadFrame, Closed, CrdtsyncError, DeadlineExceeded, ListenFailed, Unreachable
 from crdtsync.replication.messages import Message
-from crdtsync.transport.base import NOT_READING, PREFIX_BYTES, SILENT, BaseTransport, Traffic, TransportEvents
+from crdtsync.transport.base import (
+    NOT_READING,
+    PREFIX_BYTES,
+    SILENT,
+    BaseTransport,
+    Call,
+    Reply,
+    Traffic,
+    TransportEvents,
+)
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.wire import decode_all
 
@@ -283,6 +292,16 @@ class MemoryTransport(BaseTransport):
             return False
         frame = self.encode_frame(message)
         return frame is not None and end.post(frame, self._config.send_queue_bytes_max)
+
+    def call(self, address: str, call: Call, timeout: float) -> Reply:
+        """See `base.CallTransport`. A call takes real time, whatever the scheduler."""
+        callee = self.network.listening.get(address)
+        if callee is None or callee.answerer is None or self.network.is_cut(self._address, address):
+            raise Unreachable("connection refused")
+        try:
+            return callee.answerer(call, "").result(timeout)
+        except TimeoutError:
+            raise DeadlineExceeded("no answer") from None
 
     def pause(self, link: int) -> None:
         end = self._ends.get(link)

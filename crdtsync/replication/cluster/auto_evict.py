@@ -13,8 +13,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from crdtsync.membership.records import MEMBER, Ballot, MemberRecord, counted
-from crdtsync.membership.votes import absences, binding
+from crdtsync.membership.records import MEMBER, Ballot, MemberRecord
+from crdtsync.membership.votes import absences, binding, is_majority
+from crdtsync.membership.workers import is_worker, without_workers
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT, Eviction
 from crdtsync.replication.context import NEVER, Context, log
@@ -71,7 +72,7 @@ class AutoEviction:
 
     def _has_majority(self) -> bool:
         ctx = self.ctx
-        return ctx.is_active() and 2 * (len(ctx.reachable()) + 1) > len(counted(ctx.store.identity.members()))
+        return ctx.is_active() and is_majority(ctx.store.identity.members(), [*ctx.reachable(), ctx.store.node])
 
     def _restart_count(self, why: str, first: bool) -> None:
         if self.after and first:  # log once per partition
@@ -139,9 +140,9 @@ class AutoEviction:
         ctx = self.ctx
         if not self.after or ctx.state != states.MEMBER or not self._has_majority() or self.eviction.busy():
             return
-        if binding(ctx.store.identity.members(), ctx.store.node) is not None:
+        if is_worker(ctx.store.node) or binding(ctx.store.identity.members(), ctx.store.node) is not None:
             return
-        rank = sum(name < ctx.store.node for name in ctx.reachable())
+        rank = sum(name < ctx.store.node for name in without_workers(ctx.reachable()))
         for node in sorted(self.silences):
             due = self.silent(node) >= self.after + rank * PROPOSAL_STAGGER
             if due and ctx.now >= self.retry_at.get(node, 0.0):

@@ -18,7 +18,15 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from crdtsync.errors import BadRecord
-from crdtsync.membership.placement import FEATURE, RESERVED, Placement, by_priority
+from crdtsync.membership.placement import (
+    FEATURE,
+    PARTITIONS_FEATURE,
+    RESERVED,
+    Placement,
+    by_priority,
+    partitions_unsupported,
+    uses_partitions,
+)
 from crdtsync.membership.records import (
     EVERYTHING,
     EVICTED,
@@ -180,6 +188,9 @@ class Bootstrap:
         ctx, wanted = self.ctx, self.wanted()
         if wanted is not None and wanted.wanted != EVERYTHING and FEATURE in peer.lacks:
             text = f"{ctx.store.node!r} must hold every bucket, because the version of {peer.node!r} requires that"
+            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
+        elif wanted is not None and PARTITIONS_FEATURE in peer.lacks and uses_partitions(ctx.store.node, wanted.wanted):
+            text = partitions_unsupported(ctx.store.node, [peer.node])
             self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
         elif not self._keeps_rows() or self.compatibility.may_bring_rows(link, peer):
             self.asked, self.asked_at = peer.node, ctx.now

@@ -12,12 +12,14 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from crdtsync.errors import EnvironmentFault, MembershipMisuse, QuorumMissing
+from crdtsync.membership.placement import Placement
 from crdtsync.membership.records import EVICTED, JOINING, MEMBER, Ballot, MemberRecord, Members, counted
 from crdtsync.membership.votes import (
     binding,
     carried,
     config_of,
     electable,
+    electorate,
     given_up,
     hopeless,
     proposal,
@@ -25,6 +27,7 @@ from crdtsync.membership.votes import (
     voters,
     with_ballot,
 )
+from crdtsync.membership.workers import is_worker, parent_of, without_workers, workers_of
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import NEVER, Context, log
@@ -54,14 +57,17 @@ class Eviction:
             raise MembershipMisuse(f"{node[:NAME_BYTES_MAX]!r} is not another member of this cluster.")
         if ctx.state != states.MEMBER:
             raise MembershipMisuse(f"{ctx.store.node} is {ctx.state} and cannot evict.")
+        if is_worker(ctx.store.node):
+            text = f"{ctx.store.node} is a worker and cannot evict."
+            raise MembershipMisuse(text, hint=f"Ask its node, {parent_of(ctx.store.node)}.")
         if self._outdated():
             raise MembershipMisuse(f"{ctx.store.node} has a newer incarnation elsewhere, so this one cannot evict.")
         if force:
             self._evict_now(record)
             return
         self._check_unbound()
-        reached = {name for name in ctx.reachable() if name != node} | {ctx.store.node}
-        total = len(counted(ctx.store.identity.members()))
+        reached = {name for name in without_workers(ctx.reachable()) if name != node} | {ctx.store.node}
+        total = len(electorate(ctx.store.identity.members()))
         if 2 * len(reached) <= total:
             raise QuorumMissing(f"{len(reached)} of {total} members are reachable; an eviction needs more than half.")
         self._begin(record, 0)
@@ -164,7 +170,7 @@ class Eviction:
         count = len(voters(members, ballot)) if ballot is not None else 0
         bound = [(name, binding(members, name)) for name in sorted(members)]
         others = [f"{name} for {other.victim}" for name, other in bound if other is not None and other != ballot]
-        text = f"{count} of {len(counted(members))} members voted to evict {self.victim}; it needs more than half"
+        text = f"{count} of {len(electorate(members))} members voted to evict {self.victim}; it needs more than half"
         return f"{text}{' (bound by another vote: ' + ', '.join(others) + ')' if others else ''}."
 
     def on_member_list(self, author: str, records: Iterable[MemberRecord]) -> None:
@@ -184,12 +190,13 @@ class Eviction:
         if record.node == self.absent_victim():
             ctx.counters["absences_evicted"] += 1
             log.warning("%s: %s is evicted: silent for %d s", ctx.store.node, record.node, self.absent)
-        ctx.replica.forget(record.node)
-        own, out = ctx.me(), ctx.replica.placement().evicted(record)
+        own, out = ctx.me(), _evicted(ctx.store.identity.members(), record.node)
+        for each in out:
+            ctx.replica.forget(each.node)
         if own is not None and record.node == self.proposed_victim():
-            self._end(out, with_ballot(own, None))
+            self._end(*out, with_ballot(own, None))
         else:  # this changes the configuration, so an open proposal is renewed
-            self.membership.put(out)
+            self.membership.put(*out)
         self._report(record.node, "")
 
     def _end(self, *records: MemberRecord) -> None:
@@ -227,3 +234,11 @@ class Eviction:
                 self._withdraw(self._tally(self.ctx.store.identity.members()))
             else:
                 self._abandon("this node is no longer a member")
+
+
+def _evicted(members: Members, node: str) -> list[MemberRecord]:
+    """Return the records that evict a node and its workers, which cannot run without it."""
+    names = [node, *workers_of(node, counted(members))]
+    for name in names:
+        members = members | {name: Placement(members).evicted(members[name])}
+    return [members[name] for name in names]

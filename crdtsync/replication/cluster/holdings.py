@@ -21,15 +21,19 @@ from crdtsync.membership.placement import (
     FEATURE,
     FULL,
     LOADING,
+    PARTITION,
+    PARTITIONS_FEATURE,
     RESERVED,
     TOO_MANY,
     access_of,
     check_patterns,
+    holds_everything,
     intersection,
-    is_full,
     listing,
     matches,
     normalized,
+    partition_patterns,
+    partitions_unsupported,
     subsumes,
 )
 from crdtsync.membership.records import EVERYTHING, Holding, Patterns, missing_features
@@ -68,15 +72,20 @@ class Holdings:
         setting = normalized(ctx.settings.buckets)
         self._setting = setting if setting and setting != self._saved.get("setting") else None
         self._seen = ctx.replica.placement()
-        if ctx.me() is None and (self._setting or "wanted" in self._saved):
-            self._hold_alone([*(self._setting or self._saved["wanted"]), *self._local()])
+        if ctx.me() is None and (self._setting or "wanted" in self._saved or partition_patterns(self._local())):
+            wanted = self._saved.get("wanted", EVERYTHING)
+            wanted = self._with_partitions(self._setting, wanted) if self._setting else wanted
+            self._hold_alone([*wanted, *self._local()])
 
     def start(self) -> None:
         """Resume the changes that are under way, after a start or a bootstrap."""
         self.reset()
         if self.ctx.state == states.MEMBER and self.ctx.me() is not None:
             ctx, wanted = self.ctx, self._holding().wanted
-            wider = normalized([*wanted, *(self._setting or ())])  # narrowing waits for a current member list
+            added = [*(self._setting or ()), *self._unnamed_partitions()]
+            if self._lacking_partitions():
+                added = [pattern for pattern in added if not pattern.startswith(PARTITION)]
+            wider = normalized([*wanted, *added])  # narrowing waits for a current member list
             if wider != wanted and ctx.replica.placement().fits(ctx.store.node, wider, ctx.settings.message_bytes_max):
                 self._publish(wanted=wider)
             self._note_owed()
@@ -90,14 +99,28 @@ class Holdings:
     # -- reading
     @property
     def holds_all(self) -> bool:
-        """Whether every bucket is held, and stays so until `set_buckets` or a bootstrap."""
-        return is_full(self.ctx.replica.holding()) and self._setting in (None, EVERYTHING)
+        """Whether every bucket but the partitions is held, and stays so until `set_buckets` or a bootstrap."""
+        return holds_everything(self.ctx.replica.holding()) and (self._setting is None or "*" in self._setting)
 
     def _holding(self) -> Holding:
         return self.ctx.replica.holding() or FULL
 
     def _local(self) -> list[str]:
         return [name for name in self.ctx.store.buckets.names() if not name.startswith(RESERVED)]
+
+    def _unnamed_partitions(self) -> list[str]:
+        """Return the local partitions that this node's patterns lack, as after the restore of a backup."""
+        return [name for name in partition_patterns(self._local()) if self.ctx.replica.access(name) == ABSENT]
+
+    def _with_partitions(self, setting: Patterns, wanted: Patterns) -> Patterns:
+        """Return a new setting with the partitions in `wanted`. RULE: it removes only those that the last one added."""
+        before = self._saved.get("setting", ())
+        return normalized([*setting, *(pattern for pattern in partition_patterns(wanted) if pattern not in before)])
+
+    def _lacking_partitions(self) -> list[str]:
+        """Return the members whose version would take `*` to match partitions."""
+        store = self.ctx.store
+        return list(missing_features(store.identity.members().values(), (PARTITIONS_FEATURE,), store.node))
 
     def _others(self) -> dict[str, Holding]:
         return self.ctx.replica.placement().others(self.ctx.store.node)
@@ -110,7 +133,8 @@ class Holdings:
     def join_holding(self) -> Holding | None:
         """Return what to ask a sponsor for, or None for everything. RULE: a join gives up no local bucket."""
         holding = self._holding()
-        wanted = normalized([*(self._setting or holding.wanted), *self._local()])
+        patterns = self._with_partitions(self._setting, holding.wanted) if self._setting else holding.wanted
+        wanted = normalized([*patterns, *self._local()])
         return None if wanted == EVERYTHING and not holding.drops else Holding(wanted, (), 0, holding.drops)
 
     def status(self) -> dict[str, Any]:
@@ -160,6 +184,9 @@ class Holdings:
         old = missing_features(self.ctx.store.identity.members().values(), (FEATURE,), self.ctx.store.node)
         if old and wanted != EVERYTHING:
             text = f"{self.ctx.store.node} must hold every bucket, because the version of {listing(old)} requires that."
+            raise UnsupportedByMember(text, hint="Upgrade crdtsync on every member first.")
+        if partition_patterns(wanted) and (older := self._lacking_partitions()):
+            text = f"{partitions_unsupported(self.ctx.store.node, older)}."
             raise UnsupportedByMember(text, hint="Upgrade crdtsync on every member first.")
         if not self.ctx.replica.placement().fits(self.ctx.store.node, wanted, self.ctx.settings.message_bytes_max):
             raise MembershipMisuse(f"The buckets cannot be changed: {TOO_MANY}.", hint='Use "prefix*" patterns.')
@@ -275,6 +302,7 @@ class Holdings:
         if self._others() and not any(peer.announced for peer in ctx.partners()):
             self.problem, self.step_at = "No other member has been reached yet.", ctx.now + STEP
             return
+        setting = self._with_partitions(setting, self._holding().wanted)
         try:
             self._check_supported(setting)
             with ctx.store.lock:

@@ -16,12 +16,15 @@ from crdtsync.membership.placement import (
     FEATURE,
     FULL,
     HELD,
+    PARTITIONS_FEATURE,
     RESERVED,
     TOO_MANY,
     access_of,
     intersection,
     is_full,
     listing,
+    partitions_unsupported,
+    uses_partitions,
 )
 from crdtsync.membership.records import (
     EVICTED,
@@ -35,6 +38,7 @@ from crdtsync.membership.records import (
     missing_features,
 )
 from crdtsync.membership.votes import binding, with_ballot
+from crdtsync.membership.workers import workers_of
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.context import NEVER, Context, log
@@ -314,6 +318,12 @@ class Membership:
             text = f"{peer.node!r} must hold every bucket, because the version of {listing(sorted(old))} requires that"
             self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
             return False
+        records = store.identity.members().values()
+        older = missing_features(records, (PARTITIONS_FEATURE,), peer.node).keys() - {store.node}
+        if older and uses_partitions(peer.node, (request.holding or FULL).wanted):
+            text = partitions_unsupported(peer.node, sorted(older))
+            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
+            return False
         placement, frame_bytes = self.ctx.replica.placement(), self.ctx.settings.message_bytes_max
         if request.holding is not None and not placement.fits(peer.node, request.holding.wanted, frame_bytes):
             self.handshake.refuse(link, "busy", TOO_MANY, 'Use "prefix*" patterns.')
@@ -398,6 +408,9 @@ class Membership:
             raise MembershipMisuse(f"{ctx.store.node} is {ctx.state} and cannot leave.")
         if len([name for name in counted(ctx.store.identity.members()) if ctx.is_member(name)]) < 2:
             raise MembershipMisuse("The last member cannot leave.", hint="Close the node instead.")
+        if workers := workers_of(ctx.store.node, counted(ctx.store.identity.members())):
+            text = f"{ctx.store.node} cannot leave before its workers have: {listing(workers)}."
+            raise MembershipMisuse(text, hint="Remove them with `crdtsync workers 1`.")
 
     def leave(self) -> None:
         """Begin to leave: stop writes, push until a member has everything on disk, then ask to be removed."""

@@ -24,9 +24,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from crdtsync.membership.placement import FEATURE
+from crdtsync.membership.placement import FEATURE, PARTITIONS_FEATURE
 from crdtsync.membership.records import LEFT as RECORD_LEFT
 from crdtsync.membership.records import MemberRecord
+from crdtsync.membership.workers import parent_of
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.links.dialer import Dialer
@@ -168,8 +169,8 @@ class Handshake:
 
     # -- checks; each returns a Refusal or None
     def _check_identity(self, link: Link, hello: Hello) -> Refusal | None:
-        """Require the node name to match the certificate."""
-        if link.node and link.node != hello.node:
+        """Require the node name to match the certificate, which for a worker is that of its parent."""
+        if link.node and link.node != parent_of(hello.node):
             text = f"the certificate is for node {link.node!r}, but the node calls itself {hello.node!r}"
             return Refusal("identity", text, "Give every node the certificate that was made for it.")
         return None
@@ -274,8 +275,12 @@ class Handshake:
         return self.placement_refusal(hello.node, hello.features)
 
     def placement_refusal(self, node: str, features: tuple[str, ...]) -> Refusal | None:
-        """Refuse a version that would assume that every member holds every bucket."""
-        if FEATURE in features or not self.ctx.replica.placement().partial:
+        """Refuse a version that would assume that every member holds every bucket, or that `*` has the partitions."""
+        placement = self.ctx.replica.placement()
+        if PARTITIONS_FEATURE not in features and placement.has_partitions:
+            text = f"the cluster has partitions or workers, which {node!r} does not support: upgrade crdtsync on it"
+            return Refusal("features", text)
+        if FEATURE in features or not placement.partial:
             return None
         # The advice is in the text: the first release shows no hint in its JoinError.
         text = f"not every member holds every bucket, which {node!r} does not support: upgrade crdtsync on it"

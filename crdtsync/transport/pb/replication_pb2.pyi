@@ -33,6 +33,32 @@ NODE_STATE_MEMBER: NodeState
 NODE_STATE_JOINING: NodeState
 NODE_STATE_STARTING_OVER: NodeState
 
+class CallRequest(_message.Message):
+    __slots__ = ("cluster", "caller", "epoch", "callee", "name", "body")
+    CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    CALLEE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    BODY_FIELD_NUMBER: _ClassVar[int]
+    cluster: int
+    caller: str
+    epoch: int
+    callee: str
+    name: str
+    body: bytes
+    def __init__(self, cluster: _Optional[int] = ..., caller: _Optional[str] = ..., epoch: _Optional[int] = ..., callee: _Optional[str] = ..., name: _Optional[str] = ..., body: _Optional[bytes] = ...) -> None: ...
+
+class CallResponse(_message.Message):
+    __slots__ = ("body", "error", "message")
+    BODY_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    body: bytes
+    error: str
+    message: str
+    def __init__(self, body: _Optional[bytes] = ..., error: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
+
 class IntroduceRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
