@@ -54,6 +54,7 @@ class Renamer:
         for prefix in work.entity(self._entity).layout.links:
             self._move_link(work, prefix, record, target, arrival)
         record.inherited, target.inherited = {}, {}
+        record.is_renamed = target.is_renamed = True
         self._move_merged(work, record, target, arrival)
         self._move_map(work, record, target)
         self._move_queued(work, record.key, target)

@@ -69,6 +69,7 @@ class Record(Struct):
     key: str
     merged: Merged
     inherited: dict[str, Link] = {}  # by prefix, the links that are in the record's row; see `stored.read_record`
+    outdated: set[str] = msgspec.field(default_factory=set)  # those of these that are newer than their own rows
     unwritten: dict[str, Any] = {}  # values that it got on this page while it was settled, and that its map lacks
     # Set by the stages that find edits, plan and confirm.
     links: dict[str, Link] = {}  # by prefix, those that were asked for
@@ -82,6 +83,7 @@ class Record(Struct):
     merged_changed: bool = False
     updates: dict[str, Any] = {}  # for its map
     delete: bool = False  # its map
+    is_renamed: bool = False  # it has come to its key, or has left it
     ledgers: dict[str, list[dict[str, Any]]] = {}  # by field, `Ledger.entries` that it brings from another key
     rows: dict[str, Any] = {}  # other rows that change with it, such as conflicts; None deletes a row
 
