@@ -63,6 +63,12 @@ def content_of(write: Write) -> dict[str, Any]:
 
 def encode(flow: Flow, write: Write, format: Format = "json") -> tuple[bytes, dict[str, str]]:
     """The body and headers of a write's message.  Header values are printable ASCII and never empty."""
+    body, headers = compose(flow, write, format)
+    return jsontext.dumps(body), headers
+
+
+def compose(flow: Flow, write: Write, format: Format = "json") -> tuple[Any, dict[str, str]]:
+    """As `encode`, with a body that is not serialized yet."""
     headers = {ID: write.id, CORRELATION: write.correlation}
     if format == "cloudevents":
         headers["content-type"] = cloudevents.STRUCTURED
@@ -78,7 +84,7 @@ def encode(flow: Flow, write: Write, format: Format = "json") -> tuple[bytes, di
             headers[CHANGE] = change_messages.operation(write, write.transition)
         body = None if write.deleted and write.transition is None else content_of(write)
     escaped = {name: cloudevents.escape(value) for name, value in headers.items() if value}
-    return jsontext.dumps(body), escaped | context.headers_of(write) if write.traceparent else escaped
+    return body, escaped | context.headers_of(write) if write.traceparent else escaped
 
 
 def decode(

@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import subprocess
+from contextlib import contextmanager
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from pathlib import Path
@@ -21,6 +22,7 @@ from tests.hub.contract import ENTITY, SECONDS, items
 from tests.hub.servers import absent, installed, program, sample
 from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.schema_registry import registry  # noqa: F401
 from tests.system.integration.waiting import until
 
 # ruff: noqa: F811
@@ -278,18 +280,39 @@ DELETE FROM outbox;
 """
 
 
-@pytest.mark.long
-def test_the_real_engine(hub, connect, postgres_server, postgres_dsn, tmp_path):
+SMALL = {
+    "id": 1, "sku": "A", "price": Decimal("-12.34"), "ratio": Decimal("1.23456789012345678901"),
+    "launched": date(2024, 2, 29), "seen": datetime(2024, 2, 29, 10, 0, 0, 1),
+    "zoned": datetime(2024, 2, 29, 8, tzinfo=UTC), "token": UUID(int=7),
+}  # fmt: skip
+LARGE = {"title": "x" * 9000, "details": {"a": "y" * 9000}, "picture": b"z" * 9000, "sizes": [7] * 3000}
+AT_FIRST = {"A": ("x" * 9000, 1)} | dict.fromkeys("BCD", (None, None))
+AT_LAST = {"A": ("x" * 9000, 2), "C2": (None, None), "D": (None, 5), "O": ("Outbox", 9)}
+
+
+@contextmanager
+def real_engine(server, dsn, output, *registry_url):
     python = installed("debezium") / "bin" / "python"
     program("java", advice="apt-get install openjdk-17-jre-headless")
     if not python.exists():
         absent("The Debezium engine is not installed (run .ci/servers)")
+    output.touch()
+    script = Path(__file__).with_name("debezium_engine.py")
+    arguments = [str(server.port), dsn.rpartition("/")[2], output, *registry_url]
+    with subprocess.Popen([python, "-I", script, *arguments], cwd=output.parent) as engine:
+        try:
+            yield
+        finally:
+            engine.kill()
+
+
+@pytest.mark.long
+def test_the_real_engine(hub, connect, postgres_server, postgres_dsn, tmp_path):
     execute(postgres_dsn, TABLES)
     system = f'[systems.outside]\ntype = "debezium"\nwebhook_secret = "{SECRET}"\noutbox_table = "outbox"\n'
     options = 'key = "sku"\nprimary_key = ["id"]\nmap = { title = "title", quantity = "quantity" }'
     running = hub(ENTITY + system + flow("in", "public.products", options, "item") + flow("in", "Item", "", "item"))
     output, sent = tmp_path / "events.jsonl", []
-    output.touch()
 
     def hub_has(expected):
         for line in output.read_text().split("\n")[len(sent) : -1]:
@@ -297,23 +320,48 @@ def test_the_real_engine(hub, connect, postgres_server, postgres_dsn, tmp_path):
             sent.append(line)
         return items(running.node) == expected
 
-    script = Path(__file__).with_name("debezium_engine.py")
-    arguments = [str(postgres_server.port), postgres_dsn.rpartition("/")[2], output]
-    with subprocess.Popen([python, "-I", script, *arguments], cwd=tmp_path) as engine:
-        try:
-            until(lambda: hub_has({"A": ("x" * 9000, 1)} | dict.fromkeys("BCD", (None, None))), 120)
-            execute(postgres_dsn, CHANGES)
-            final = {"A": ("x" * 9000, 2), "C2": (None, None), "D": (None, 5), "O": ("Outbox", 9)}
-            until(lambda: hub_has(final), SECONDS)
-        finally:
-            engine.kill()
+    with real_engine(postgres_server, postgres_dsn, output):
+        until(lambda: hub_has(AT_FIRST), 120)
+        execute(postgres_dsn, CHANGES)
+        until(lambda: hub_has(AT_LAST), SECONDS)
     assert not list(running.node.keys("~hub/dead/"))
     decoder = connect(text())
     snapshot, update = [e.data for line in sent for e in post(decoder, line.encode()) if e.data.get("sku") == "A"]
-    small = {
-        "id": 1, "sku": "A", "price": Decimal("-12.34"), "ratio": Decimal("1.23456789012345678901"),
-        "launched": date(2024, 2, 29), "seen": datetime(2024, 2, 29, 10, 0, 0, 1),
-        "zoned": datetime(2024, 2, 29, 8, tzinfo=UTC), "token": UUID(int=7),
-    }  # fmt: skip
-    large = {"title": "x" * 9000, "details": {"a": "y" * 9000}, "picture": b"z" * 9000, "sizes": [7] * 3000}
-    assert (snapshot, update) == (small | large | {"quantity": 1}, small | {"quantity": 2})
+    assert (snapshot, update) == (SMALL | LARGE | {"quantity": 1}, SMALL | {"quantity": 2})
+
+
+@pytest.mark.long
+def test_the_real_engine_with_confluents_avro_converter(
+    hub, connect, kafka, registry, postgres_server, postgres_dsn, tmp_path
+):
+    execute(postgres_dsn, TABLES)
+    topic, output, sent = kafka.topic("avro.public.products"), tmp_path / "events.jsonl", []
+    settings = f'bootstrap_servers = "{kafka.address}"\ntopics = ["{topic}"]\nregistry_url = "{registry.url}"\n'
+    system = f'[systems.outside]\ntype = "debezium"\noutbox_table = "outbox"\n{settings}'
+    options = 'key = "sku"\nmap = { title = "title", quantity = "quantity" }'
+    node = hub(ENTITY + system + flow("in", "public.products", options, "item") + flow("in", "Item", "", "item")).node
+
+    def hub_has(expected):
+        for line in output.read_text().split("\n")[len(sent) : -1]:
+            name, key, value = json.loads(line)
+            if value or name.endswith("products"):  # heartbeats and transaction markers too, but not others' tombstones
+                kafka.produce(topic, {"key": key and bytes.fromhex(key), "value": value and bytes.fromhex(value)})
+            sent.append(line)
+        return items(node) == expected
+
+    with real_engine(postgres_server, postgres_dsn, output, registry.url):
+        until(lambda: hub_has(AT_FIRST), 120)
+        execute(postgres_dsn, CHANGES)
+        until(lambda: hub_has(AT_LAST), SECONDS)
+        execute(
+            postgres_dsn,
+            "ALTER TABLE products ADD rate real DEFAULT 1.1; UPDATE products SET quantity = 6 WHERE id = 5",
+        )
+        until(lambda: hub_has(AT_LAST | {"D": (None, 6)}), SECONDS)
+    assert not list(node.keys("~hub/dead/"))
+    events, pages = [], connect(hub_file("debezium", settings, flow("in"))).stream(None)
+    while not any("rate" in event.data for event in events):
+        events += read(pages, 1)[0]
+    snapshot, update = [event.data for event in events if event.data.get("sku") == "A"]
+    assert (snapshot, update) == (SMALL | LARGE | {"quantity": 1}, SMALL | {"quantity": 2})
+    assert [event.data["rate"] for event in events if "rate" in event.data] == [1.1]

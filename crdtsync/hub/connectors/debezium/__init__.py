@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator, Mapping
-from functools import cached_property
+from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property, lru_cache
 from typing import Annotated, Any
 
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.debezium import values
+from crdtsync.hub.connectors.debezium.avro_schemas import connect_schema
 from crdtsync.hub.connectors.debezium.decoder import Decoder, Message
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.http.gate import Gate
+from crdtsync.hub.connectors.kafka import avro, decoding
 from crdtsync.hub.connectors.kafka.client import ClientSettings
+from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.spec import Table
 from crdtsync.hub.tracing import context
 
 HEADER_PREFIX = "x-debezium-"
+SCHEMAS_MAX = 1000  # whose translation is kept
 
 
 class Debezium(Connector):
@@ -39,6 +43,10 @@ class Debezium(Connector):
                 raise ValueError("Set either webhook_secret, for Debezium Server, or bootstrap_servers, for Kafka")
             if bool(self.topics) != bool(self.bootstrap_servers):
                 raise ValueError("`bootstrap_servers` and `topics`, the list of topics to read, go together")
+            if self.registry_url and not self.bootstrap_servers:
+                raise ValueError("Avro is read only from Kafka. Remove `registry_url`, and use the format json")
+            if self.join_group and not self.bootstrap_servers:
+                raise ValueError("`join_group` is for Kafka. Remove it")
             if not self.unavailable_value_placeholder:
                 raise ValueError("`unavailable_value_placeholder` must not be empty")
 
@@ -71,12 +79,24 @@ class Debezium(Connector):
 
     @cached_property
     def reader(self) -> Reader:
-        return Reader(self.settings, self.folder)
+        return new_reader(self.settings, self.folder, self.stream_position)
+
+    @cached_property
+    def parser(self) -> decoding.Parser:
+        return decoding.Parser(self.settings, self.folder, keeps_connect_types=True)
+
+    @cached_property
+    def connect_schema(self) -> Callable[[Any], Any]:
+        return lru_cache(SCHEMAS_MAX)(connect_schema)
 
     def can(self, method: str) -> bool:
         return super().can(method) and method != ("receive" if self.settings.topics else "stream")
 
+    def validate(self) -> list[Problem]:
+        return avro.installation_problems(self.settings)
+
     def check(self) -> list[Problem]:
+        self.parser.check()
         return [problem for topic in self.settings.topics for problem in self.reader.problems(topic)]
 
     def stream(self, position: Any) -> Iterator[Page]:
@@ -84,10 +104,12 @@ class Debezium(Connector):
 
     def _decode(self, record: Record) -> list[Event]:
         try:
-            value = messages.parse(record.value)
+            value, key = self.parser.value(record), self.parser.key(record)
         except ValueError as error:
-            return [messages.unreadable(record.topic, record.value, f"{error}. Use the JsonConverter")]
-        events = self.decoder.decode(Message(value, record.topic, record.parsed_key(), record.headers, record.version))
+            return [decoding.unreadable(record, error)]
+        schemas = self.connect_schema(value.schema), self.connect_schema(key.schema)
+        message = Message(value.value, record.topic, key.value, record.headers, record.version, *schemas)
+        events = self.decoder.decode(message)
         for event in events:
             context.extract(event, record.headers)
         return events
@@ -111,6 +133,8 @@ class Debezium(Connector):
     def close(self) -> None:
         if reader := self.__dict__.pop("reader", None):
             reader.close()
+        if parser := self.__dict__.pop("parser", None):
+            parser.close()
 
 
 def _headers(headers: Mapping[str, str]) -> dict[str, str]:

@@ -25,11 +25,13 @@ TRUNCATED = "The table was truncated, and Debezium does not say which rows it ha
 
 @dataclass(slots=True)
 class Message:
-    value: Any  # parsed JSON
+    value: Any  # parsed JSON or Avro
     topic: str = ""
     key: Any = None
     headers: Mapping[str, str] = field(default_factory=dict)
     version: float | None = None  # the order in Kafka
+    schema: Any = None  # Kafka Connect's, of an Avro value.  JSON has it in the value, if at all
+    key_schema: Any = None
 
 
 @dataclass(slots=True)
@@ -55,7 +57,7 @@ class Decoder:
         """No event for a message without a row, such as a heartbeat.  What is unreadable has `Event.error`."""
         name = self._match(_suffixes(message.topic))
         try:
-            value, schema = _unwrap(message.value)
+            value, schema = (message.value, message.schema) if message.schema else _unwrap(message.value)
             if isinstance(value, dict) and "iodebeziumop" in value:
                 value, schema = _from_cloudevent(value)
             if isinstance(value, dict) and "op" in value and isinstance(value.get("source"), dict):
@@ -112,7 +114,7 @@ class Decoder:
         return event
 
     def _key(self, message: Message, resource: Resource) -> Any:
-        key, schema = _unwrap(message.key)
+        key, schema = (message.key, message.key_schema) if message.key_schema else _unwrap(message.key)
         return self.rows.convert(key, schema, resource.types) if isinstance(key, dict) else key
 
     def _identify(self, event: Event, resource: Resource, key: Any) -> None:
@@ -157,7 +159,8 @@ class Decoder:
 
     def _fill(self, event: Event, payload: Any, key: Any) -> Event:
         """Set the data from an outbox payload, with the aggregate's id as the key where the payload lacks one."""
-        payload = messages.parse(payload.encode()) if isinstance(payload, str) else payload
+        if isinstance(payload, str | bytes):
+            payload = messages.parse(payload.encode() if isinstance(payload, str) else payload)
         if not isinstance(payload, dict | None):
             raise ValueError("The payload is not a JSON object")
         event.data = payload or {}

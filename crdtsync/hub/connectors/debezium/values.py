@@ -1,4 +1,4 @@
-"""Converts Kafka Connect's JSON encodings of column values."""
+"""Converts Kafka Connect's encodings of column values, as they are in JSON or Avro."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ def _zoned(text: str) -> datetime | str:
     return text if text.lower().endswith("infinity") else datetime.fromisoformat(text)
 
 
-def _bytes(text: str) -> bytes:
-    return base64.b64decode(text, validate=True)
+def _bytes(value: str | bytes) -> bytes:
+    return value if isinstance(value, bytes) else base64.b64decode(value, validate=True)
 
 
 def _decimal(value: Any, scale: int) -> Decimal:
     if isinstance(value, dict):
         value, scale = value["value"], value["scale"]
-    if not isinstance(value, str):
+    if not isinstance(value, str | bytes):
         return Decimal(str(value))
     return Decimal(f"{int.from_bytes(_bytes(value), signed=True)}E{-scale}")
 
@@ -119,7 +119,7 @@ class Rows:
         uuid = str(UUID(bytes=hashlib.md5(raw, usedforsecurity=False).digest(), version=3))
         hstore = {placeholder: placeholder}
         self.texts = {placeholder, encoded, raw.hex(), jsontext.dumps(hstore).decode()}
-        self.containers = [[placeholder], [encoded], [uuid], list(raw), hstore]
+        self.containers = [raw, [raw], [placeholder], [encoded], [uuid], list(raw), hstore]
 
     def convert(self, row: Any, schema: Any, types: Mapping[str, Callable[[Any], Any]]) -> dict[str, Any]:
         """Raises ValueError."""

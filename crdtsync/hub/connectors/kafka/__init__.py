@@ -2,34 +2,25 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
-from crdtsync.hub import expressions, jsontext
+from crdtsync.hub import expressions
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.connectors.kafka import avro, decoding, encoding
 from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection
+from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.spec import Flow, Table
 
 # Errors that are the fault of one message.
 REJECTIONS = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE, KafkaError.INVALID_RECORD}
-
-
-def _records(flow: Flow, write: Write) -> Iterator[tuple[bytes, bytes | None, dict[str, str]]]:
-    """(key, value, headers).  A value of None is a tombstone, after which compaction removes the record's messages."""
-    is_debezium = flow.options.format == "debezium"
-    key = jsontext.dumps(write.key_data) if is_debezium else write.key.encode()
-    body, headers = messages.encode(flow, write, flow.options.format)
-    yield key, None if body == b"null" else body, headers
-    if write.transition is not None and (write.erase or (write.deleted and is_debezium)):
-        yield key, None, messages.encode(flow, dataclasses.replace(write, transition=None, id=f"{write.id}-0"))[1]
 
 
 class Kafka(Connector):
@@ -48,10 +39,29 @@ class Kafka(Connector):
             messages.Format,
             about('Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md).'),
         ] = "json"
+        value_schema: Annotated[
+            str, about('Outbound: write Avro, with the schema in this file or with the subject\'s `"latest"`.')
+        ] = ""
+        key_schema: Annotated[str, about("Outbound: the same for the messages' keys.")] = ""
+
+        later_keys: ClassVar[tuple[str, ...]] = ("value_schema", "key_schema")
+
+        def __post_init__(self) -> None:
+            if self.value_schema and self.format == "cloudevents":
+                raise ValueError("A CloudEvent is JSON. Remove `format` or `value_schema`")
 
     @cached_property
     def reader(self) -> Reader:
-        return Reader(self.settings, self.folder)
+        return new_reader(self.settings, self.folder, self.stream_position)
+
+    @cached_property
+    def parser(self) -> decoding.Parser:
+        return decoding.Parser(self.settings, self.folder)
+
+    @cached_property
+    def encoders(self) -> dict[str, encoding.Encoder]:
+        """By the name of the flow."""
+        return {flow.name: encoding.Encoder(flow, self.settings, self.folder) for flow in self.flows if flow.outbound}
 
     @cached_property
     def connection(self) -> Connection:
@@ -64,32 +74,42 @@ class Kafka(Connector):
         return self.connection.open(Producer, defaults, fixed)
 
     def validate(self) -> list[Problem]:
-        return messages.broker_problems(self.flows, "topic")
+        if problems := messages.broker_problems(self.flows, "topic") + avro.installation_problems(self.settings):
+            return problems
+        return [problem for flow in self.flows for problem in encoding.mistakes(flow, self.settings, self.folder)]
 
     def check(self) -> list[Problem]:
-        return [problem for flow in self.flows for problem in self.reader.problems(flow.resource, flow)]
+        self.parser.check()
+        problems = [problem for flow in self.flows for problem in self.reader.problems(flow.resource, flow)]
+        return problems + [problem for encoder in self.encoders.values() for problem in encoder.problems()]
 
     def stream(self, position: Any) -> Iterator[Page]:
         topics = sorted({flow.resource for flow in self.flows if flow.inbound})
         return self.reader.pages(topics, position, self._decode)
 
     def _decode(self, record: Record) -> list[Event]:
-        key = self._key(record) if record.value in (None, b"", b"null") else None
-        return messages.decode(
-            record.topic, record.value, record.headers, time=record.time, version=record.version, key=key
+        try:
+            value = self.parser.value(record).value
+            key = self._key(record) if value is None else None
+        except ValueError as error:
+            return [decoding.unreadable(record, error)]
+        return messages.from_value(
+            record.topic, value, record.headers, time=record.time, version=record.version, key=key
         )
 
     def _key(self, record: Record) -> dict[str, Any]:
         """The key of a tombstone in the shape of a record."""
-        key = record.parsed_key()
+        key = self.parser.key(record).value
         data: dict[str, Any] = {}
         for flow in self.flows:
-            if key and flow.inbound and flow.resource == record.topic and len(flow.key_paths) == 1:
+            if key not in (None, "") and flow.inbound and flow.resource == record.topic and len(flow.key_paths) == 1:
                 expressions.put(data, expressions.plain_path(flow.key_paths[0]) or ("key",), key)
         return key if isinstance(key, dict) else data
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         errors: dict[int, Any] = {}
+        encoder = self.encoders[flow.name]
+        encoder.prepare()
 
         def report(index: int, error: Any, _: object = None) -> None:
             errors[index] = errors.get(index) or error
@@ -98,12 +118,14 @@ class Kafka(Connector):
         self.connection.down = False  # what happened while idle is over, or will be reported again
         for index, write in enumerate(writes):
             try:
-                for key, value, headers in _records(flow, write):
+                for key, value, headers in encoder.encode(write):
                     self.producer.produce(
                         flow.resource, value, key, headers=headers, on_delivery=partial(report, index)
                     )
             except KafkaException as error:
                 report(index, error.args[0])
+            except ValueError as misfit:
+                report(index, misfit)
         deadline = time.monotonic() + self.settings.timeout
         while self.producer.flush(IDLE_SECONDS):
             if self.connection.down:
@@ -115,6 +137,8 @@ class Kafka(Connector):
     def _result(self, flow: Flow, error: Any) -> Result:
         if error is None:
             return Result()
+        if isinstance(error, ValueError):
+            return Result("rejected", str(error))
         if error.code() in REJECTIONS:
             return Result("rejected", f"Kafka refused the message: {error.str()}.")
         raise self.connection.failure(f"cannot write to the topic {flow.resource}: {error.str()}")
@@ -122,6 +146,10 @@ class Kafka(Connector):
     def close(self) -> None:
         if reader := self.__dict__.pop("reader", None):
             reader.close()
+        if parser := self.__dict__.pop("parser", None):
+            parser.close()
+        for encoder in self.__dict__.pop("encoders", {}).values():
+            encoder.close()
         if (producer := self.__dict__.pop("producer", None)) is not None:
             producer.purge()  # the hub repeats whatever was not acknowledged
             producer.close()

@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
+from urllib.parse import urlsplit
 
 from confluent_kafka import KafkaError, KafkaException
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
 
 T = TypeVar("T")
 
+DEFAULT_GROUP = "crdtsync"
 MECHANISM, MECHANISM_ALIAS = "sasl.mechanism", "sasl.mechanisms"  # librdkafka takes both
 
 
@@ -23,7 +26,7 @@ class ClientSettings(Table, kw_only=True):
     bootstrap_servers: Annotated[str, about("The brokers as `host:port`, separated by commas.")] = ""
     tls: Annotated[bool, about("Connect with TLS. Required beyond loopback.")] = False
     ca_file: Annotated[str, about("Verifies the brokers.", default="the system's authorities")] = ""
-    cert_file: Annotated[str, about("A client certificate.")] = ""
+    cert_file: Annotated[str, about("A client certificate, for the brokers and the registry.")] = ""
     key_file: Annotated[str, about("The private key of `cert_file`.")] = ""
     sasl_mechanism: Annotated[
         Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"], about('Or `"SCRAM-SHA-256"` or `"SCRAM-SHA-512"`.')
@@ -31,9 +34,8 @@ class ClientSettings(Table, kw_only=True):
     username: Annotated[str, about("Turns SASL on, together with `password`.")] = ""
     password: Annotated[str, about("The SASL password.")] = ""
     insecure: Annotated[bool, about("Allows plaintext beyond loopback.")] = False
-    group: Annotated[
-        str, about("The `group.id` that the client reports, for ACLs. The hub neither joins it nor commits to it.")
-    ] = "crdtsync"
+    group: Annotated[str, about("The `group.id`. Without `join_group` it matters only for ACLs.")] = DEFAULT_GROUP
+    join_group: Annotated[bool, about("Share the topics' partitions with the other hubs of `group`.")] = False
     start: Annotated[
         Literal["earliest", "latest"], about('`"latest"` skips what a topic holds when the hub first reads it.')
     ] = "earliest"
@@ -44,6 +46,11 @@ class ClientSettings(Table, kw_only=True):
     properties: Annotated[
         dict[str, str | int | bool], about('More librdkafka properties, such as `{ "compression.type" = "zstd" }`.')
     ] = {}
+    registry_url: Annotated[str, about("A schema registry with Confluent's API, for Avro.")] = ""
+    registry_username: Annotated[str, about("With `registry_password`: basic authentication, or an API key.")] = ""
+    registry_password: Annotated[str, about("The registry's password, or the API key's secret.")] = ""
+    registry_token: Annotated[str, about("A bearer token, in place of those two.")] = ""
+    registry_ca_file: Annotated[str, about("Verifies the registry.", default="the system's authorities")] = ""
 
     def __post_init__(self) -> None:
         servers = [server.strip() for server in self.bootstrap_servers.split(",") if server.strip()]
@@ -53,12 +60,32 @@ class ClientSettings(Table, kw_only=True):
         encrypted = self.security_protocol.endswith("ssl")
         if not (encrypted or self.insecure or all(map(is_loopback, hosts))):
             raise ValueError("`bootstrap_servers` is beyond this machine. Set tls = true, or insecure = true")
-        if not encrypted and (self.ca_file or self.cert_file):
+        if not encrypted and (self.ca_file or (self.cert_file and not self.registry_url.startswith("https:"))):
             raise ValueError("Certificates are used only with TLS. Set tls = true")
         if bool(self.cert_file) != bool(self.key_file):
             raise ValueError("Set both cert_file and key_file")
         if bool(self.username) != bool(self.password):
             raise ValueError("Set both username and password")
+        if self.join_group and self.group in ("", DEFAULT_GROUP):
+            raise ValueError(
+                "Give `group` a name of its own, so that no other hub takes some of the messages by chance"
+            )
+        self._check_registry()
+
+    def _check_registry(self) -> None:
+        if not self.registry_url:
+            if self.registry_username or self.registry_password or self.registry_token or self.registry_ca_file:
+                raise ValueError("Add `registry_url`, the address of the schema registry")
+            return
+        check_url("registry_url", self.registry_url, insecure=self.insecure)
+        if "@" in urlsplit(self.registry_url).netloc:
+            raise ValueError("Move the credentials from `registry_url` to `registry_username` and `registry_password`")
+        if bool(self.registry_username) != bool(self.registry_password):
+            raise ValueError("Set both registry_username and registry_password")
+        if not (self.registry_token.isascii() and self.registry_token.isprintable()):
+            raise ValueError("`registry_token` has a line break or another character that a header cannot have")
+        if self.registry_username and self.registry_token:
+            raise ValueError("Set either registry_username or registry_token")
 
     @property
     def security_protocol(self) -> str:

@@ -71,6 +71,9 @@ class Record:
             return text
 
 
+Decode = Callable[[Record], list[Event]]
+
+
 class Reader:
     def __init__(self, settings: ClientSettings, folder: Path) -> None:
         self.settings, self.connection = settings, Connection(settings, folder)
@@ -113,7 +116,7 @@ class Reader:
         id = found.topic_id
         return str(id) if id.get_most_significant_bits() or id.get_least_significant_bits() else ""
 
-    def pages(self, topics: Sequence[str], position: Any, decode: Callable[[Record], list[Event]]) -> Iterator[Page]:
+    def pages(self, topics: Sequence[str], position: Any, decode: Decode) -> Iterator[Page]:
         self.topics = from_position(position)
         try:
             while True:
@@ -141,9 +144,12 @@ class Reader:
             if partition not in topic.cursors:  # one that is added to a known topic is read from its beginning
                 topic.cursors[partition] = Cursor(self._range(name, partition)[1] if skips else OFFSET_BEGINNING)
             if (name, partition) not in self._assigned:
-                cursor = topic.cursors[partition]
-                self._assign(name, partition, verify=cursor.offset > 0 and cursor.version > 0)
+                self._begin(name, partition)
         return losses
+
+    def _begin(self, topic: str, partition: int) -> None:
+        cursor = self.topics[topic].cursors[partition]
+        self._assign(topic, partition, verify=cursor.offset > 0 and cursor.version > 0)
 
     def _range(self, topic: str, partition: int) -> tuple[int, int]:
         """The offsets of the oldest message and of the next one to be written."""
@@ -165,7 +171,7 @@ class Reader:
             self._assigned.remove((topic, partition))
             self._outdated.add((topic, partition))
 
-    def _page(self, decode: Callable[[Record], list[Event]]) -> Page:
+    def _page(self, decode: Decode) -> Page:
         first = self.consumer.poll(IDLE_SECONDS)
         if first is None:
             if self.connection.down:
@@ -184,15 +190,21 @@ class Reader:
                 continue
             cursor = self.topics[name].cursors[partition]
             if message.offset() >= cursor.offset:
-                events += decode(_record(message, cursor))
+                events += self._take(message, cursor, decode)
             elif message.offset() == cursor.offset - 1 and not cursor.follows(message):
                 losses.append(self._start_over(name, partition, REPLACED))
         return self._page_of([*losses, *events], losses)
 
+    def _take(self, message: Any, cursor: Cursor, decode: Decode) -> list[Event]:
+        return decode(_record(message, cursor))
+
+    def _position(self) -> dict[str, Any]:
+        return to_position(self.topics)
+
     def _page_of(self, events: list[Event], losses: list[Event]) -> Page:
         """A gap names no resource, because Debezium's resources are tables and not topics."""
         gaps = [Gap(loss.error) for loss in losses]
-        return Page(events, to_position(self.topics), gaps=gaps, backlog=self._backlog() if events else None)
+        return Page(events, self._position(), gaps=gaps, backlog=self._backlog() if events else None)
 
     def _backlog(self) -> Backlog:
         """As of the last fetch.  It is an upper bound, since compaction and transactions leave offsets unused."""
