@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from typing import Any
 
 from crdtsync.hub.connector import Event, Transition, Write
@@ -63,13 +64,21 @@ def debezium_envelope(flow: Flow, write: Write, transition: Transition) -> dict[
         "id": write.id,
     }
     return {
-        "before": write.key_data if write.erase else change["old"],
-        "after": change["new"],
+        "before": write.key_data if write.erase else _in_utc(change["old"]),
+        "after": _in_utc(change["new"]),
         "source": source,
         "transaction": None,
         "op": DEBEZIUM_OPERATIONS[transition.kind],
         **_times(write.version),
     }
+
+
+def _in_utc(row: dict[str, Any] | None) -> dict[str, Any] | None:
+    """Debezium writes a time that has a zone in UTC, and Flink's parser fails on any other."""
+    if row is None:
+        return None
+    zoned = {name: value for name, value in row.items() if isinstance(value, datetime) and value.utcoffset()}
+    return row | {name: value.astimezone(UTC) for name, value in zoned.items() if 1 < value.year < 9999}  # or overflow
 
 
 def _times(microseconds: int) -> dict[str, int]:

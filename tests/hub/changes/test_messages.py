@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from contextlib import closing
+from datetime import datetime
 from itertools import pairwise
 
 import pytest
@@ -122,6 +123,12 @@ def test_the_envelope_has_the_shape_of_debeziums_own(write, recording):
     assert {name: type(ours[name]) for name in theirs} == {name: type(value) for name, value in theirs.items()}
     assert ours["op"] == theirs["op"]
     assert theirs["source"].keys() - ours["source"].keys() == {"schema", "lsn", "xmin"}  # which only PostgreSQL has
+
+
+def test_the_envelope_has_times_in_utc():
+    times = {"zoned": datetime.fromisoformat("2026-03-01T10:00+02:00"), "local": datetime(2026, 3, 1, 10)}
+    after = json.loads(messages.encode(FLOW, dataclasses.replace(UPDATE, data=times), "debezium")[0])["after"]
+    assert (after["zoned"], after["local"]) == ("2026-03-01T08:00:00Z", "2026-03-01T10:00:00")
 
 
 @pytest.mark.parametrize(
