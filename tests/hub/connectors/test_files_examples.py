@@ -3,7 +3,7 @@
 import os
 import signal
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from decimal import Decimal
 from pathlib import Path
 
@@ -45,8 +45,8 @@ def change(node):
 
 
 @contextmanager
-def example(engine, script, folder, *arguments):
-    """The (records, total) pairs that an example prints."""
+def started(engine, script, folder, *arguments):
+    """The process of an example."""
     programs = installed(engine) / "bin"
     if not (programs / "python").exists():
         absent(f"{engine} is not installed (run .ci/servers)")
@@ -58,10 +58,18 @@ def example(engine, script, folder, *arguments):
         command, stdout=subprocess.PIPE, text=True, cwd=folder, env=environment, start_new_session=True
     ) as process:
         try:
-            lines = (line.split() for line in process.stdout if " records, total " in line)
-            yield ((int(words[0]), Decimal(words[-1])) for words in lines)
+            yield process
         finally:
-            os.killpg(process.pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+@contextmanager
+def example(*arguments):
+    """The (records, total) pairs that an example prints."""
+    with started(*arguments) as process:
+        lines = (line.split() for line in process.stdout if " records, total " in line)
+        yield ((int(words[0]), Decimal(words[-1])) for words in lines)
 
 
 def test_spark_sums_the_parquet_output(hub, tmp_path):
