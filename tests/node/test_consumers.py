@@ -19,6 +19,7 @@ from crdtsync.backup import restore
 from crdtsync.errors import BatchMisuse, ConsumerMisuse, InvalidToken, TokenTooOld
 from crdtsync.node import consumers
 from crdtsync.node import watcher as watching
+from crdtsync.testing import Cluster
 from tests.node.test_cluster import until
 from tests.node.test_watching import drain
 
@@ -110,11 +111,14 @@ def test_a_long_backlog_is_paged_and_survives_a_flood_of_writes(
     assert watcher.token == node.token()
 
 
-def test_a_position_never_includes_events_that_the_node_lacks(node: Node) -> None:
+def test_a_position_never_includes_events_that_the_node_lacks() -> None:
     """Otherwise a stale value read here would never be replaced after the reader moves to a more up-to-date node."""
-    node.flag("f").enable()
-    ahead = node.sessions.token_of({"default": {12345: 9}})
-    assert node.sessions.read(node.watch(after=ahead).token) == {}
+    with Cluster(2) as cluster:
+        node, other = cluster
+        cluster.partition(0)
+        node.flag("f").enable()
+        other.flag("g").enable()
+        assert node.sessions.read(node.watch(after=other.token()).token) == {}
 
 
 def test_a_change_is_a_tuple_of_seven_fields(node: Node) -> None:

@@ -22,6 +22,7 @@ from crdtsync.datatypes import ledger, lwwregister, uploads
 from crdtsync.datatypes.registry import BY_NAME, TYPES
 from crdtsync.errors import Closed, InvalidToken, TokenTooOld
 from crdtsync.kernels import LATEST, row_dead, row_kind, row_latest
+from crdtsync.node.positions import check_hand_backs
 from crdtsync.node.watcher import Watcher, start_watcher
 from crdtsync.rows import keys
 from crdtsync.rows.packed import Row
@@ -165,14 +166,14 @@ class Subscription:
             self._start_copy("access", prefixes)
 
     def _resume(self) -> str:
-        """Continue from the client's position. Return the reason if that is impossible."""
+        """Continue from the client's position. Return the reason if that is impossible. Raises TokenTooOld."""
         if self._position is None:
             return "new"
         digest, _, tokens = self._position.partition("~")
         resume, _, self._seen = tokens.partition("~")
         try:
             seen = self._local.sessions.clocks_of(self._seen)
-            self._local.sessions.clocks_of(resume)
+            resumed = self._local.sessions.clocks_of(resume)
         except InvalidToken:
             return "foreign"
         if digest != self._digest:
@@ -180,6 +181,7 @@ class Subscription:
         if not self._local.sessions.held(seen):
             return "behind"
         self._watch(resume)
+        check_hand_backs(self._store, self.bucket, resumed.get(self.bucket, {}), seen.get(self.bucket))
         return ""
 
     def _start_copy(self, reason: str, prefixes: list[str]) -> None:

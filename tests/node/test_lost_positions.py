@@ -1,0 +1,143 @@
+"""A reader whose position is in a lost history must start again; one that is only ahead of its node need not."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+import crdtsync
+from crdtsync import Node
+from crdtsync.errors import TokenTooOld
+from crdtsync.kernels import row_dead
+from crdtsync.rows.packed import GcResult
+from crdtsync.storage.gc import GarbageCollector
+from crdtsync.testing.cluster import DEFAULTS
+from tests.system.integration.waiting import until
+from tests.web.light.device import Device
+from tests.web.light.servers import PATIENCE, Servers, rows
+from tests.web.serving import error_of, served
+
+
+def save(servers: Servers, index: int = 0) -> None:
+    servers.stop(index)
+    servers.save(index)
+    servers.start(index)
+    servers.heal()
+
+
+def roll_back(servers: Servers, index: int = 0) -> Node:
+    servers.stop(index)
+    servers.roll_back(index)
+    servers.start(index)
+    return servers.nodes[index]
+
+
+def test_a_rolled_back_server_refuses_a_token_from_the_lost_history(tmp_path: Path) -> None:
+    with Servers(tmp_path, 1) as servers:
+        earlier = servers.nodes[0].token()
+        save(servers)
+        servers.nodes[0].lwwregister("lost").set(1)
+        token = servers.nodes[0].token()
+        node = roll_back(servers)
+        node.lwwregister("new").set(2)
+        for bucket in ("default", None):
+            with pytest.raises(TokenTooOld, match="lost"):
+                node.watch(after=token, bucket=bucket)
+        assert error_of(servers.apis[0].get("changes", params={"after": token, "follow": False}))[:2] == (
+            410,
+            "TokenTooOld",
+        )
+        with node.watch(after=earlier) as watcher, node.watch(after=token, bucket="other"):
+            assert next(watcher).key == "new"
+
+
+def test_a_store_without_a_cluster_refuses_a_token_beyond_its_writes(tmp_path: Path) -> None:
+    with crdtsync.open(tmp_path / "node", name="solo") as node:
+        node.lwwregister("kept").set(1)
+    shutil.copytree(tmp_path / "node", tmp_path / "copy")
+    with crdtsync.open(tmp_path / "node") as node:
+        node.lwwregister("lost").set(1)
+        token = node.token()
+    with crdtsync.open(tmp_path / "copy") as node, pytest.raises(TokenTooOld):
+        node.watch(after=token)
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_a_watcher_on_a_node_that_is_behind_fails_only_once_the_writes_are_known_to_be_lost(
+    tmp_path: Path, lost: bool
+) -> None:
+    with Servers(tmp_path, 2) as servers:
+        save(servers, 1)
+        servers.converge()
+        servers.isolate(1)
+        servers.nodes[1].lwwregister("far").set(1)
+        behind = servers.nodes[0]
+        with behind.watch(after=servers.nodes[1].token()) as watcher:
+            behind.lwwregister("near").set(1)
+            assert next(watcher).key == "near"
+            if lost:
+                roll_back(servers, 1)
+            servers.heal()
+            if lost:
+                with pytest.raises(TokenTooOld, match="lost"):
+                    watcher.next(PATIENCE)
+            else:
+                assert next(watcher).key == "far"
+                assert watcher.token == behind.sessions.token(["default"])
+
+
+@pytest.mark.long
+def test_a_hand_back_ends_the_positions_that_it_cannot_correct(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The record is created and deleted in the lost history, so the till hands back nothing that names it."""
+
+    def open_server(listen: str) -> Node:
+        return crdtsync.open(tmp_path / "server", name="hq", listen=listen, **DEFAULTS)
+
+    def has_tombstones(node: Node) -> bool:
+        return any(row_dead(image) for _, image in rows(node, b""))
+
+    browser = Device()
+    with open_server("127.0.0.1:0") as server:
+        address = server.address
+        till = crdtsync.open(tmp_path / "till", name="till", role="edge", join=[address], lease=600, **DEFAULTS)
+        till.lwwregister("kept").set(1)
+        till.sync_now(timeout=PATIENCE)
+    with till:
+        shutil.copytree(tmp_path / "server", tmp_path / "saved")
+        with open_server(address) as server, served(server) as api:
+            till.lwwregister("gone").set(1)
+            till.sync_now(timeout=PATIENCE)
+            token = server.token()
+            browser.refresh(api)
+            till.delete("gone")
+            till.sync_now(timeout=PATIENCE)
+            until(lambda: not has_tombstones(server) and not has_tombstones(till), PATIENCE)
+            complete = server.token()
+    shutil.rmtree(tmp_path / "server")
+    (tmp_path / "saved").rename(tmp_path / "server")
+
+    def assert_refused(server: Node) -> None:
+        with pytest.raises(TokenTooOld):
+            server.watch(after=token)
+        server.watch(after=complete).close()
+
+    monkeypatch.setattr(GarbageCollector, "collect", lambda *_: GcResult())
+    with open_server(address) as server, served(server) as api:
+        waiting = server.watch(after=token)  # the till may yet bring the writes
+        running = server.consumer("running", snapshot=False)
+        with crdtsync.open(tmp_path / "till", role="edge", join=[address], lease=600, **DEFAULTS) as till:
+            till.sync_now(timeout=PATIENCE)
+            server.wait_for(complete, timeout=PATIENCE)
+            till.lwwregister("later").set(1)
+            till.sync_now(timeout=PATIENCE)
+        assert has_tombstones(server)
+        assert_refused(server)
+        with pytest.raises(TokenTooOld):
+            while waiting.next(PATIENCE):
+                pass
+        batch = running.next(0)
+        assert batch is not None and not batch.snapshot
+        browser.refresh(api)
+        assert browser.values() == {"kept": 1, "later": 1}
