@@ -460,7 +460,7 @@ class TokenLost(EnvironmentFault):
 
 
 class TokenTooOld(EnvironmentFault):
-    """A token is behind the GC horizon, so the changes since then can no longer be listed."""
+    """A token is behind the GC horizon, or covers lost writes, so the changes since then can no longer be listed."""
 
     hint = "Take a new token, read the current state with items(), then watch from that token."
 

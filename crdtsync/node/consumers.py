@@ -27,6 +27,7 @@ from crdtsync.handles.feed import ChangeBatch, ConsumerInfo, ConsumerOptions, cu
 from crdtsync.kernels import row_latest
 from crdtsync.node.changes import ChangeMaker, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
+from crdtsync.node.positions import PositionAhead, check_hand_backs
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb, rows_below
@@ -78,6 +79,7 @@ class FeedReader:
                 hint="Pass the same prefix, use another name, or delete the consumer first.",
             )
         self._scan: LogScan | KeyScan | None = None  # None: the next scan starts at `position`
+        self._ahead: PositionAhead | None = None  # None: the starting position has not been looked at yet
         self.more = False  # the last `read` stopped early in a long run of other keys' changes
         self._listening = self._delivering = False
         self._quiet = False  # no key under the prefix has changed since the last log scan began
@@ -142,6 +144,7 @@ class FeedReader:
         try:
             self._local.holdings.check_read(self.options.bucket)
             try:
+                self._check_start()
                 batch = self._read_log() if before.resume is None else self._read_snapshot()
             except TokenTooOld:
                 self._store.counters["consumer_snapshots"] += 1
@@ -158,7 +161,18 @@ class FeedReader:
             self._commit_if_idle()
         else:
             self._delivered, self._skipped = batch.cursor, 0
+            if batch.snapshot_start:
+                self._ahead = PositionAhead(self._local, {})
         return batch
+
+    def _check_start(self) -> None:
+        """Raise TokenTooOld once the position that a client has brought turns out to be in a lost history."""
+        if self._ahead is None:
+            bucket = self.options.bucket
+            start = {} if self.position.resume == b"" else position_of(self._local, bucket, self.position)
+            check_hand_backs(self._store, bucket, start)
+            self._ahead = PositionAhead(self._local, {bucket: start})
+        self._ahead.check()
 
     def _begin_delivering(self) -> None:
         """Make this member's cursor the latest one before the first batch is delivered.

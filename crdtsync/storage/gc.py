@@ -11,6 +11,7 @@ from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
 from crdtsync.storage.feed.deletion_log import entries_of
+from crdtsync.storage.sync.hand_backs import lost_horizon_in
 from crdtsync.storage.sync.rescue_file import MARK, is_mark
 from crdtsync.storage.table.encoding import DEAD, KEY_MAX, PREFIX, ROWS, flat, physical, prefix, rowkey_of
 from crdtsync.storage.wal.record_types import collect_payload
@@ -85,11 +86,12 @@ class GarbageCollector:
             if row_kind(image) == LATEST:
                 stamp_floor = max(stamp_floor, row_latest(image)[0])
         now = core.now_ms()
-        entries = entries_of(rows.items(), now)
+        entries, handed_back = entries_of(rows.items(), now), lost_horizon_in(rows.items())
         data = collect_payload(bucket.number, flat(floor), stamp_floor, list(rows), now)
 
         def apply() -> None:
             core.deletions.add(bucket.name, entries, now)
+            core.deletions.raise_horizon(bucket.name, handed_back)
             bucket.install(list(rows), [None] * len(rows), list(rows.values()))
             bucket.raise_floor(floor, stamp_floor)
 

@@ -16,6 +16,7 @@ from crdtsync.storage.error_counter import log
 from crdtsync.storage.feed.deletion_log import entries_of
 from crdtsync.storage.holdings import apply_drop, apply_keep
 from crdtsync.storage.identity import apply_publish
+from crdtsync.storage.sync.hand_backs import lost_horizon_in
 from crdtsync.storage.table import steps
 from crdtsync.storage.table.encoding import (
     ACTORS,
@@ -189,6 +190,7 @@ class Recovery:
             rows = [(key, image) for key in keys if (image := bucket.peek(key)) is not None]
             if ms >= 0 and len(rows) == len(keys):
                 core.deletions.add(bucket.name, entries_of(rows, ms), ms)
+                core.deletions.raise_horizon(bucket.name, lost_horizon_in(rows))
             else:  # a record of an older format, or a corrupt row
                 core.deletions.raise_horizon(bucket.name, unflat(floor))
         self._replay_rows(number, [item for key in keys for item in (key, None)])  # type: ignore[misc]

@@ -10,7 +10,9 @@ import pytest
 import crdtsync
 from crdtsync import Node
 from crdtsync.errors import TokenTooOld
+from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.kernels import row_dead
+from crdtsync.node.consumers import FeedReader
 from crdtsync.rows.packed import GcResult
 from crdtsync.storage.gc import GarbageCollector
 from crdtsync.testing.cluster import DEFAULTS
@@ -88,6 +90,22 @@ def test_a_watcher_on_a_node_that_is_behind_fails_only_once_the_writes_are_known
                 assert watcher.token == behind.sessions.token(["default"])
 
 
+def test_a_consumer_that_brings_a_lost_position_gets_a_snapshot(tmp_path: Path) -> None:
+    """A client's consumer sends its position with each request."""
+    options = ConsumerOptions("default", "index", "", False, True, False, 100)
+    with Servers(tmp_path, 1) as servers:
+        servers.nodes[0].lwwregister("kept").set(1)
+        save(servers)
+        node = servers.nodes[0]
+        reader = FeedReader(node.local, node.notifier, options)
+        node.lwwregister("lost").set(1)
+        assert [change.key for change in reader.read() or ()] == ["lost"]
+        node = roll_back(servers)
+        batch = FeedReader(node.local, node.notifier, options, reader.position).read()
+        assert batch is not None and batch.snapshot_start
+        assert [change.key for change in batch] == ["kept"]
+
+
 @pytest.mark.long
 def test_a_hand_back_ends_the_positions_that_it_cannot_correct(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The record is created and deleted in the lost history, so the till hands back nothing that names it."""
@@ -141,3 +159,10 @@ def test_a_hand_back_ends_the_positions_that_it_cannot_correct(tmp_path: Path, m
         assert batch is not None and not batch.snapshot
         browser.refresh(api)
         assert browser.values() == {"kept": 1, "later": 1}
+    monkeypatch.undo()
+    with open_server(address) as server:
+        with crdtsync.open(tmp_path / "till", role="edge", join=[address], lease=600, **DEFAULTS):
+            until(lambda: not has_tombstones(server), PATIENCE)
+        assert_refused(server)
+    with open_server(address) as server:
+        assert_refused(server)

@@ -57,6 +57,16 @@ def hand_backs_among(rows: Iterable[Row], ids: Sequence[int]) -> list[HandBack]:
     return pairs
 
 
+def lost_horizon_in(rows: Iterable[Row]) -> Clock:
+    """Return the events, by actor index, among which the hand-backs in these rows may lack deletions."""
+    horizon: Clock = {}
+    for key, image in rows:
+        if key.startswith(PREFIX) and key.endswith(HORIZON) and _is_deleted_register(image):
+            author = row_latest(image)[1]
+            horizon = join(horizon, {actor: seq for actor, seq in row_context(image) if actor != author})
+    return horizon
+
+
 def _is_deleted_register(image: bytes) -> bool:
     return row_kind(image) == LATEST and row_dead(image)
 
