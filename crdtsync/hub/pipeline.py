@@ -25,6 +25,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -32,12 +33,14 @@ from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.commit.forks import Forks
 from crdtsync.hub.config import shops
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.links.edit import ACCUMULATING
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.boundaries import Boundaries
 from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.logs.copies import Copies, Head
 from crdtsync.hub.logs.event_log import EventLog
 from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.mapping.fields import Fields
@@ -101,11 +104,13 @@ class Pipeline:
         self.event_log = EventLog(self.state, config.hub.retention.event_ids)
         self.change_log = ChangeLog(self.state)
         self.boundaries = Boundaries(self.state, config.flows)
-        self.committer = Committer(self.state, self.change_log, self.boundaries)
+        self.copies = Copies(self.state)
+        self.committer = Committer(self.state, self.change_log, self.boundaries, self.copies)
         self.conflicts = Conflicts(self.state, self.stats)
         self.links = {entity: self._links_of(entity) for entity in config.entities}
         self.mergers = {entity: self._merger_of(entity) for entity in config.entities}
         self._shipment_lines = ShipmentLines(config)
+        self._forks = Forks(self.state, self.copies, self.mergers)
         self.lock = FairLock()
         self.in_flight: dict[str, list[Item]] = {}  # by link prefix, the two-way writes that await their results
         self.unanswered_at: dict[str, float] = {}  # by link prefix, when two-way writes last failed to get a result
@@ -115,6 +120,7 @@ class Pipeline:
         self.budget = Budget()  # for all verification on this node
         self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
         self.behind: set[str] = set()  # critical flows that have a backlog and are working it off
+        self.is_apart = False  # another hub may be running out of reach; see `runtime/concurrency.py`
         self.standing = Standing(self.state.rows.get(state.FORMAT_KEY, state.FORMAT))
         self.layouts = {entity: self._layout_of(entity) for entity in config.entities}
 
@@ -141,13 +147,14 @@ class Pipeline:
     def _layout_of(self, entity: str) -> Layout:
         standing, links = self.standing, merged_links(self.links[entity])
         writers = [route.flow for route in self.routes.values() if route.two_way and route.flow.outbound]
-        may_settle = standing.format >= 2 and standing.merging and self._writes_all(links)
+        may_settle = standing.format >= 2 and standing.merging and self._fits_settled_form(entity, links)
         return Layout(
             links,
-            settles=may_settle and self._fits_settled_form(entity, links),
+            settles=may_settle and self._writes_all(links),
             alone=standing.alone,
             writers=frozenset(flow.link for flow in writers if flow.entity == entity),
             renames=standing.format >= 2 and standing.merging and self._runs_all(entity),
+            copies=may_settle and bool(links) and not standing.alone,
             format=standing.format,
         )
 
@@ -158,10 +165,12 @@ class Pipeline:
         return self.standing.alone or systems <= self.standing.systems
 
     def _writes_all(self, links: dict[str, LinkInfo]) -> bool:
-        """A settled row holds all links.  If two nodes wrote different ones during a partition, one would be lost."""
+        """A settled row holds all links.  The copies that make up for that are kept only for a short overlap."""
         if self.standing.alone:
             return True
-        return len(links) <= 1 and all(link.system in self.standing.systems for link in links.values())
+        # The link of a system that was removed from the file has no writer.
+        systems = {link.system for link in links.values()} & self.config.systems.keys()
+        return systems <= self.standing.systems and not (self.is_apart and len(links) > 1)
 
     def _fits_settled_form(self, entity: str, links: dict[str, LinkInfo]) -> bool:
         """Whether all its systems have exact logs, and each of its values is that of one edit."""
@@ -184,6 +193,12 @@ class Pipeline:
                 self.standing = standing
                 self.layouts = {entity: self._layout_of(entity) for entity in self.config.entities}
 
+    def note_apart(self, is_apart: bool) -> None:
+        if is_apart != self.is_apart:
+            with self.lock:
+                self.is_apart = is_apart
+                self.layouts = {entity: self._layout_of(entity) for entity in self.config.entities}
+
     def stop_merging(self) -> None:
         """It takes no lock, since a thread that was abandoned may hold it."""
         self.layouts = {
@@ -193,13 +208,26 @@ class Pipeline:
 
     @contextmanager
     def work(self) -> Iterator[Work]:
-        """A unit of work.  At its end, the records that it touched go through the merge and commit stages."""
-        with self.lock:
-            work = Work(self.state, self.layouts, self.committer.is_untouched, self._finish)
-            yield work
-            self._finish(work)
+        """A unit of work.  At its end, the records that it touched go through the merge and commit stages.
 
-    def _finish(self, work: Work) -> None:
+        Raises Unavailable, and commits nothing more, if another node's rows for its records arrive meanwhile.
+        """
+        with self.lock:
+            has_copies = any(layout.copies for layout in self.layouts.values())
+            heads = self.copies.other_heads() if has_copies else None
+            if heads is not None:
+                self._forks.join(heads, partial(self._unit, heads))
+            with self._unit(heads) as work:
+                yield work
+
+    @contextmanager
+    def _unit(self, heads: dict[str, Head] | None) -> Iterator[Work]:
+        """`heads` are the other nodes' from before it has read anything, if rows are copied."""
+        work = Work(self.state, self.layouts, self.committer.is_untouched, partial(self._finish, heads))
+        yield work
+        self._finish(heads, work)
+
+    def _finish(self, heads: dict[str, Head] | None, work: Work) -> None:
         require_current_term()
         self.committer.post_movements(work)
         for records in work.entities.values():
@@ -207,6 +235,8 @@ class Pipeline:
                 if record.to_merge:
                     self._merge(work, record)
         self._shipment_lines.note(work)
+        if heads is not None and work.entities:
+            self._forks.check_unaffected(work, heads)
         self.committer.commit(work, owns_records=self.merging or self.standing.alone)
         for prefix, old_key, new_key in work.moved_links:
             for item in self.in_flight.get(prefix, ()):

@@ -8,5 +8,6 @@ was stored changes nothing.
 |-------------|------------------------------------------------------------------------|
 | `rows`      | turns a changed record into rows, in the settled form if it fits       |
 | `batches`   | writes the rows, the maps and the change log                           |
+| `forks`     | joins the records that another node has written concurrently, first    |
 | `followers` | spares this node's own readers of the feed from reading a batch back   |
 """

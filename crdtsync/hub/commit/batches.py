@@ -13,6 +13,7 @@ from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
 from crdtsync.hub.json_null import JsonNull, as_none
 from crdtsync.hub.logs.boundaries import Boundaries
 from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.logs.copies import Copies
 from crdtsync.hub.merge.ledgers import add_entries
 from crdtsync.hub.pieces import ids_in
 from crdtsync.hub.records.work import Work
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from crdtsync import Consumer, Map
 
 BATCH_BYTES = 2 << 20  # the store bounds a batch at 4 MiB, and the last part and the change log come on top
+COPIED_BATCH_BYTES = 1 << 20  # if a copy of the rows comes on top too
 POSTS_PER_BATCH = 200
 NOT_IN_BULK = frozenset({dict, JsonNull})  # the types that a map does not take as they are
 # What `commit` raises if the store cannot hold one of the records.
@@ -30,11 +32,12 @@ REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.
 
 
 class Committer:
-    def __init__(self, store: State, change_log: ChangeLog, boundaries: Boundaries) -> None:
-        self._store, self._change_log, self._boundaries = store, change_log, boundaries
+    def __init__(self, store: State, change_log: ChangeLog, boundaries: Boundaries, copies: Copies) -> None:
+        self._store, self._change_log, self._boundaries, self._copies = store, change_log, boundaries, copies
         # Their threads add and remove them.
         self.map_followers: dict[str, MapFollower] = {}  # by entity
         self.flow_followers: dict[str, FlowFollower] = {}  # by flow
+        self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
         self._noted: dict[int, set[str]] = {}  # see `noting_references`
 
     @contextmanager
@@ -82,17 +85,31 @@ class Committer:
         for flow in flows:
             flow.hand_over(work)
         concerned: set[FlowFollower] = set()
+        self._erase_copies(work)
         step = self._boundaries.now() if work.entities else 0
+        merged_for = list(self.link_followers.values()) if owns_records else []
+        is_copied = any(records.layout.copies for records in work.entities.values())
         try:
             parts = parts_of(work, owns_records=owns_records)
-            for batch in [list(parts)] if work.atomic else _batches(parts):
-                ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)]
-                self._write([*batch, self._logged_changes(work, batch, step)], ignored_by)
+            batches = _batches(parts, COPIED_BATCH_BYTES if is_copied else BATCH_BYTES)
+            for batch in [list(parts)] if work.atomic else batches:
+                ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)] + merged_for
+                copied = [self._copied(work, batch)] if is_copied else []
+                self._write([*batch, self._logged_changes(work, batch, step), *copied], ignored_by)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
         finally:
             for flow in flows:
                 if flow.handed or flow in concerned:
                     flow.notify()
+
+    def _erase_copies(self, work: Work) -> None:
+        """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""
+        for entity, records in work.entities.items():
+            if keys := {
+                key for key, record in records.expanded.items() if record.merged.erased and record.merged_changed
+            }:
+                former_keys = {span.key for key in keys for span in self._change_log.spans(entity, key)}
+                self._copies.erase(entity, keys | former_keys)
 
     def _logged_changes(self, work: Work, parts: list[Part], step: float) -> Part:
         """The change log's rows for the records of a batch."""
@@ -102,6 +119,13 @@ class Committer:
             if changes := [change for change in records.changes if change.key in keys]:
                 rows.update(self._change_log.rows_to_append(entity, changes, self._boundaries.stamp(entity, step)))
         return Part(rows)
+
+    def _copied(self, work: Work, parts: list[Part]) -> Part:
+        """The rows that copy those of a batch."""
+        layouts = {entity: records.layout for entity, records in work.entities.items() if records.layout.copies}
+        copies = [part.copy() for part in parts if part.entity in layouts]
+        has_settled_links = any(layout.settles and len(layout.links) > 1 for layout in layouts.values())
+        return Part(dict(self._copies.rows_to_append(copies, has_settled_links=has_settled_links)) if copies else {})
 
     def _write(self, parts: list[Part], ignored_by: list[Consumer]) -> None:
         bucket = self._store.bucket
@@ -138,13 +162,13 @@ class Committer:
                 bucket.lwwregister(key).set(packed)
 
 
-def _batches(parts: Iterable[Part]) -> Iterator[list[Part]]:
+def _batches(parts: Iterable[Part], bytes_max: int) -> Iterator[list[Part]]:
     batch: list[Part] = []
     size = 0
     for part in parts:
         batch.append(part)
         size += part.size()
-        if size > BATCH_BYTES:
+        if size > bytes_max:
             yield batch
             batch, size = [], 0
     if batch:

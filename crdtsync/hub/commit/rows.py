@@ -7,8 +7,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from crdtsync.hub import codec, pieces
+from crdtsync.hub import codec, pieces, state
 from crdtsync.hub.links.link import Link
+from crdtsync.hub.logs.copies import Copy
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
 from crdtsync.hub.records.settling import settle
@@ -32,12 +33,21 @@ class Part(Struct):
     delete: bool = False  # the record's map, before any updates
     expanded: bool = False
     ledgers: dict[str, list[dict[str, Any]]] = {}  # see `Record.ledgers`
+    is_renamed: bool = False  # its record has come to its key or has left it
 
     def size(self) -> int:
         """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
         values = sum(map(len, filter(None, self.rows.values())))
         fields = sum(map(len, self.updates.values()))
         return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
+
+    def copy(self) -> Copy:
+        rows = self.rows
+        if self.expanded:  # without its conflicts and the like
+            prefixes = state.merged_prefix(self.entity), state.entity_prefix(self.entity) + "l/"
+            rows = {key: row for key, row in rows.items() if key.startswith(prefixes)}
+        fields = {key: list(values) for key, values in self.updates.items()}
+        return Copy(self.entity, rows, fields, self.keys if self.delete else [], self.keys if self.is_renamed else [])
 
 
 def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
@@ -84,7 +94,7 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     if not (rows or updates or record.delete):
         return None
     by_key = {record.key: updates} if updates else {}
-    return Part(rows, records.entity, [record.key], by_key, record.delete, True, record.ledgers)
+    return Part(rows, records.entity, [record.key], by_key, record.delete, True, record.ledgers, record.is_renamed)
 
 
 def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:
@@ -125,7 +135,8 @@ def _expanded_rows(records: EntityWork, record: Record, owns_records: bool) -> P
 
 def _leave_settled_form(records: EntityWork, record: Record) -> None:
     """A record that has expanded carries its last settled row along, until each link in that has a row of its own."""
-    with_own_rows = {*record.dirty, *records.link_rows(record.key)} & records.layout.links.keys()
+    current = set(records.link_rows(record.key)) - record.outdated
+    with_own_rows = {*record.dirty, *current} & records.layout.links.keys()
     if with_own_rows and records.is_stored_settled(record.key):
         record.merged_changed = True  # a settled row tells a hub that is alone not to look for link rows
     if with_own_rows >= record.inherited.keys() and (with_own_rows or record.merged_changed):

@@ -3,6 +3,7 @@
 | module         | holds                                                                 |
 |----------------|-----------------------------------------------------------------------|
 | `change_log`   | every change of a record, with old and new values                     |
+| `copies`       | in a cluster, the records' rows of the last seconds, for a failover   |
 | `cursors`      | how far each one-way flow has delivered the change log                |
 | `undo_log`     | who has asked for each undo, its steps, and what came of them         |
 | `event_log`    | the events that were received, and the ids by which repeats are known |

@@ -11,6 +11,7 @@ One node at a time merges, so nodes never fight over a field.
 | `service_edits`   | finds the edits that services have made through the store's API     |
 | `ledgers`         | counts, movements and levels                                        |
 | `renaming`        | moves a record to another key                                       |
+| `reunion`         | joins what two nodes have written for a record, around a failover   |
 | `publishing`      | gives a changed record a version, and its entries in the change log |
 | `totals`          | a stock with locations, and their total                             |
 | `level_conflicts` | conflicts about a shop's unexplained stock level                    |

@@ -76,7 +76,7 @@ def read_merged(row: bytes | None) -> Merged:
 
 
 def read_record(row: bytes | None) -> tuple[Merged, dict[str, Link]]:
-    """The merged state, and by name the links that the row holds.  A link's own row, if it has one, is newer."""
+    """The merged state, and by name the links that the row holds.  A link may have its own row as well."""
     if row is None:
         return Merged(), {}
     if is_settled(row):

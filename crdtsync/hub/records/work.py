@@ -28,6 +28,7 @@ class Layout(Struct, frozen=True):
     alone: bool = False  # no other node has a hub, so a settled record has no link rows
     writers: frozenset[str] = frozenset()  # the names of the links that two-way flows write to
     renames: bool = False  # it writes all rows that a rename changes
+    copies: bool = False  # the rows that it writes are copied; see `logs/copies.py`
     format: int = 1  # that all hubs can read
 
     @property
@@ -73,6 +74,7 @@ class EntityWork:
         self.rows: dict[str, bytes | None] = {}  # by key, the records' own rows as far as they were read
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
         self.maps: dict[str, dict[str, Any]] | None = None if untouched else {}  # by key; see `load_maps`
+        self.assumed_maps: dict[str, dict[str, Any]] = {}  # by key, what the merge takes in place of a stored map
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
         if layout.settles and compiled.AVAILABLE:
             self.settled = compiled.native.SettledRows(
@@ -115,6 +117,8 @@ class EntityWork:
 
     def map_of(self, key: str) -> dict[str, Any]:
         """The record as clients see it now.  It is read only for a record that is about to be merged."""
+        if key in self.assumed_maps:
+            return self.assumed_maps[key]
         values: dict[str, Any] = self._store.bucket.map(f"{self.entity}:{key}").value
         return values
 
@@ -129,14 +133,27 @@ class EntityWork:
             merged, links = stored.read_record(self.row(key))
             inherited = {state.link_prefix(self.entity, name): link for name, link in links.items()}
             record = self.expanded[key] = Record(self.entity, key, merged, inherited)
+            if inherited and key in self._link_rows:
+                record.outdated = self._outdated_links(record)
             if self.settled is not None and key in self.settled.changed:
                 record.merged_changed, record.unwritten = True, self.settled.changed.pop(key) or {}
         return record
 
+    def _outdated_links(self, record: Record) -> set[str]:
+        """A link's own row can come late, from a node that ran the system before the record was settled."""
+        rows = self._link_rows[record.key]
+        return {
+            prefix
+            for prefix, link in record.inherited.items()
+            if prefix in rows and stored.read_link(rows[prefix], record.merged).version < link.version
+        }
+
     def link(self, record: Record, prefix: str) -> Link:
         link = record.links.get(prefix)
         if link is None:
-            if prefix in self.layout.links:
+            if prefix in record.outdated:
+                row = None
+            elif prefix in self.layout.links:
                 row = self._link_rows.get(record.key, {}).get(prefix)
             else:
                 (row,) = self._store.rows.packed(prefix, [record.key])

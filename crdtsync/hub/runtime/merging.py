@@ -19,6 +19,7 @@ from crdtsync.hub.logs import queues
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import requests
+from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.state import State
 from crdtsync.hub.worker import WAKE, Worker
@@ -43,6 +44,8 @@ def consumer_names(entity: str) -> tuple[str, str]:
 
 def workers(pipeline: Pipeline) -> list[Worker]:
     found = [Worker(pipeline, "merge", partial(_serve, pipeline))]
+    if not pipeline.standing.alone:
+        found.append(Worker(pipeline, "copies", Concurrency(pipeline).run))
     for entity in pipeline.config.entities:
         pipeline.unfollowed.add(entity)
         if pipeline.state.rows.get(state.POLICIES + entity) is None:
@@ -122,16 +125,26 @@ def _deleted_maps(store: State, entity: str) -> Iterator[str]:
 def _follow_links(pipeline: Pipeline, entity: str, worker: Worker) -> None:
     store, (_, name), prefix = pipeline.state, consumer_names(entity), state.entity_prefix(entity) + "l/"
     with store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=BATCH_SIZE) as consumer:
-        while not worker.stopping:
-            began = time.monotonic()
-            if (batch := consumer.next(timeout=WAKE)) is not None:
-                keys = [change.key.removeprefix(prefix).partition("/")[2] for change in batch]
-                _merge(pipeline, entity, dict.fromkeys(keys, 0), all_fields=True)
-                if pipeline.merging:
-                    consumer.commit()
-                worker.succeeded()
-            if batch is None or len(batch) < BATCH_SIZE:
-                pipeline.links_merged_until[entity] = began
+        pipeline.committer.link_followers[entity] = consumer
+        try:
+            while not worker.stopping:
+                _merge_next_links(pipeline, entity, consumer, worker)
+        finally:
+            del pipeline.committer.link_followers[entity]
+
+
+def _merge_next_links(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> None:
+    began = time.monotonic()
+    if (batch := consumer.next(timeout=WAKE)) is not None:
+        keys = [change.key.removeprefix(consumer.prefix).partition("/")[2] for change in batch]
+        _merge(pipeline, entity, dict.fromkeys(keys, 0), all_fields=True)
+        if pipeline.merging:
+            consumer.commit()
+        worker.succeeded()
+    if batch is None or len(batch) < BATCH_SIZE:
+        pipeline.links_merged_until[entity] = began
+    if batch is not None and not len(batch):  # it stands for this node's own batches, and there may always be more
+        worker.sleep(LINGER_OWN)
 
 
 def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool) -> None:

@@ -1,0 +1,89 @@
+"""For how long another hub may have worked at the same time as this one, and which copies of rows that calls for.
+
+With leases, or with one list of `nodes` and a quorum for all systems, a node that is cut off stops within seconds.
+Otherwise both sides of a partition go on, and their copies would grow without end.  So entities with several links are
+not settled while another hub may be running out of reach.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from crdtsync.hub import state
+from crdtsync.hub.logs.copies import PageInfo
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.worker import WAKE, Worker
+
+MARGIN = 30.0  # s beyond `failover_after`, for which a node may still write after its last heartbeat has got out
+REMOVE_EVERY = 5.0  # s
+
+Beats = dict[str, dict[str, Any]]  # by node
+
+
+def is_exclusive(config: HubConfig) -> bool:
+    """Whether only one side of a partition can run systems or merge."""
+    if config.hub.coordination != "majority":
+        return True
+    lists = {
+        tuple(system.nodes) if system.quorum or len(system.nodes) == 1 else () for system in config.systems.values()
+    }
+    return len(lists) == 1 and () not in lists
+
+
+class Concurrency:
+    """The work of a thread on the node that merges, unless that is alone."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline, self._store = pipeline, pipeline.state
+        self._removed_at = time.monotonic()
+        self.look()
+
+    def run(self, worker: Worker) -> None:
+        self.look()
+        with self._pipeline.work():  # which first joins the rows that have come late, also while no system is active
+            pass
+        if time.monotonic() >= self._removed_at + REMOVE_EVERY and not worker.stopping:
+            self.remove_copies(time.time())
+            self._removed_at = time.monotonic()
+        worker.succeeded()
+        worker.sleep(2 * WAKE)
+
+    def look(self) -> None:
+        """Tell the pipeline whether another hub may be running out of reach."""
+        config = self._pipeline.config
+        if not is_exclusive(config):
+            hubs = {*self._beats(), *(node for system in config.systems.values() for node in system.nodes)}
+            absent = {name for name, member in self._other_members().items() if member["absent"] is not None}
+            self._pipeline.note_apart(bool(hubs & absent))
+
+    def remove_copies(self, now: float) -> None:
+        pipeline, members = self._pipeline, self._other_members()
+        beats = {node: beat for node, beat in self._beats().items() if node in members and not beat["stopped"]}
+        with pipeline.work():  # the heartbeats come first: all that was written before them is joined now
+            joined = pipeline.copies.head
+        pages = (page for page in pipeline.copies.pages() if page.id <= joined.get(page.node, ""))
+        self._store.rows.delete_all([page.key for page in pages if not self._is_needed(page, beats, now)])
+
+    def _is_needed(self, page: PageInfo, beats: Beats, now: float) -> bool:
+        """A row loses only to one with a later time, and a hub's last rows are about as old as its last heartbeat."""
+        overlap = self._pipeline.config.hub.failover_after + MARGIN
+        if page.time > now - overlap or (self._pipeline.is_apart and page.has_settled_links):
+            return True
+        for node, beat in beats.items():
+            received = beat["time"] - overlap
+            if page.node == self._store.writer:  # the other node may be far behind
+                received = min(received, beat.get("seen", {}).get(page.node, received))
+            if node != page.node and received < page.time <= beat["time"] + overlap:
+                return True
+        return False
+
+    def _beats(self) -> Beats:
+        return dict(self._store.rows.items(state.HEARTBEATS))
+
+    def _other_members(self) -> dict[str, dict[str, Any]]:
+        members = self._store.node.status(count_lag=False)["members"]
+        return {
+            name: each for name, each in members.items() if each["state"] == "member" and name != self._store.writer
+        }
