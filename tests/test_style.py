@@ -103,10 +103,10 @@ ARROWS = {
 # Within the hub, a folder or module imports only those before it.  The first line is shared by all.
 HUB_LAYERS = [
     "__init__ _native catalogue codec compiled connector connector_faults expressions json_null jsontext packed pieces"
-    " pii spec spelling state tracing units",
-    "connectors", "links", "pages", "mapping", "logs", "config", "records", "ids", "merge", "edits", "commit",
-    "verification.budget", "pipeline", "worker", "inbound", "outbound", "runtime.roles", "derived", "operations",
-    "tables", "upkeep", "verification", "runtime",
+    " pii shares spec spelling state terms tracing units",
+    "connectors", "leases", "links", "pages", "mapping", "logs", "config", "records", "ids", "merge", "edits", "commit",
+    "verification.budget", "pipeline", "worker", "partitions", "inbound", "outbound", "runtime.roles", "derived",
+    "operations", "tables", "upkeep", "verification", "runtime",
 ]  # fmt: skip
 # Below the engine there is no world: time and randomness are passed in.
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     )
     from crdtsync.hub.connector_faults import ConnectorBug
     from crdtsync.hub.merge.policies import Candidate
+    from crdtsync.hub.partitions.layout import bucket_of
     from crdtsync.hub.pieces import whole_value
     from crdtsync.hub.runtime.runner import Hub, run
     from crdtsync.hub.spec import Field, Flow, HubConfig, System, Table
@@ -49,6 +50,7 @@ _MODULES = {
     ),
     "connector_faults": ("ConnectorBug",),
     "merge.policies": ("Candidate",),
+    "partitions.layout": ("bucket_of",),
     "pieces": ("whole_value",),
     "runtime.runner": ("Hub", "run"),
     "spec": ("Field", "Flow", "HubConfig", "System", "Table"),
@@ -59,7 +61,7 @@ __all__ = [
     "IDLE_SECONDS", "Backlog", "Candidate", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field",
     "Flow", "ForeignKey", "Gap", "Hub", "HubConfig", "Page", "Problem", "Range", "Receipt", "Request", "Result",
     "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition", "Unavailable", "Write",
-    "load", "parse", "run", "whole_value",
+    "bucket_of", "load", "parse", "run", "whole_value",
 ]  # fmt: skip
 
 

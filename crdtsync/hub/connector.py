@@ -34,10 +34,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Literal
+from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 from crdtsync.hub.catalogue import Catalogue
 from crdtsync.hub.spec import Flow, System, Table
+
+if TYPE_CHECKING:
+    from crdtsync.hub.terms import Term
 
 IDLE_SECONDS = 0.25  # `stream` yields a page at least this often, so that the hub can pause or stop it
 
@@ -284,6 +287,7 @@ class Connector:
     marks_own_writes: ClassVar[bool] = False  # `stream` reports the hub's writes too, in order and with `Event.own`
     counts_deliveries: ClassVar[bool] = False  # the system drops a message that `stream` takes and returns too often
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
+    serves_partitions: ClassVar[bool] = False  # several processes may scan and write one flow, each for other keys
     has_json_null: ClassVar[bool] = False  # it tells JSON's null from NULL; see `crdtsync.hub.json_null`
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.
@@ -297,6 +301,8 @@ class Connector:
     may_roll_back: Callable[[], bool] = staticmethod(lambda: False)
     # Returns whether the hub has a record with this key in a flow's entity.  Outside a hub, it may have any.
     has_record: Callable[[Flow, str], bool] = staticmethod(lambda flow, key: True)
+    # This node's time in the role for which the instance works, with its fencing token.  None outside a running hub.
+    term: Term | None = None
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         """Must not connect; do that on first use.  Relative paths in the settings start at `folder`."""
@@ -320,6 +326,10 @@ class Connector:
 
     def check(self) -> list[Problem]:
         """Connect, and test permissions and the flows' resources.  Changes nothing.  May raise Unavailable."""
+        return []
+
+    def check_fence(self) -> list[Problem]:
+        """Like `check`, for a hub with leases: whether the connector can keep earlier terms out of the system."""
         return []
 
     @classmethod

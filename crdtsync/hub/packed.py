@@ -7,6 +7,8 @@ decodes itself and becomes an ordinary `Event` or `Write`.  Until then its slot 
 
 from __future__ import annotations
 
+from dataclasses import fields
+from operator import attrgetter
 from typing import Any, ClassVar, SupportsIndex
 
 from crdtsync.hub import codec, compiled
@@ -80,3 +82,19 @@ class PackedWrite(_Packed, Write):
 for _kind, _names in ((PackedEvent, ("data",)), (PackedWrite, WRITE_FIELDS)):
     for _name in _names:
         setattr(_kind, _name, _decoding(_name))
+
+
+_fields_after_data = attrgetter(*[each.name for each in fields(Event)][2:])
+
+
+def event_row(event: Event) -> tuple[Any, ...]:
+    """Its fields in their order, for `codec.pack`.  Packed data stays packed."""
+    data = _packed_data_of(event)
+    return (event.resource, data if type(data) is bytes else event.data, *_fields_after_data(event))
+
+
+def event_from_row(row: list[Any]) -> Event:
+    event = Event(*row)
+    if type(row[1]) is bytes:
+        event.__class__ = PackedEvent
+    return event

@@ -65,6 +65,21 @@ class Tracing(Table):
     insecure: bool = False
 
 
+class Leases(Table):
+    """The `[hub.leases]` table: how to reach etcd or Kubernetes."""
+
+    name: str = "crdtsync"  # hubs of different clusters need different ones
+    url: str | list[str] = ""  # empty: the Kubernetes in which this pod runs
+    ca_file: str = ""
+    cert_file: str = ""
+    key_file: str = ""
+    insecure: bool = False
+    user: str = ""  # for etcd, like the next
+    password: str = ""
+    namespace: str = ""  # for Kubernetes, like the next
+    token_file: str = ""
+
+
 class Settings(Table):
     """The `[hub]` table."""
 
@@ -82,6 +97,8 @@ class Settings(Table):
     retention: Retention = msgspec.field(default_factory=Retention)
     escalation: list[Escalation] = []
     tracing: Tracing | None = None
+    coordination: Literal["majority", "etcd", "kubernetes"] = "majority"
+    leases: Leases = msgspec.field(default_factory=Leases)
 
 
 class Field(Table):
@@ -236,6 +253,11 @@ class Entity(Table):
     resource: str = ""  # for those of its flows that name none
     key: str | list[str] = ""  # likewise.  With `sql`, also the columns of the result that identify a record
     sql: str = ""  # the entity is derived: its records are the result of this query
+    partitions: Annotated[int, Meta(ge=1, le=64)] = 1  # above 1, so many hubs divide its records by their keys
+
+    @property
+    def is_partitioned(self) -> bool:
+        return self.partitions > 1
 
 
 class System(Table):
@@ -260,6 +282,8 @@ class HubConfig:
     path: Path = Path("hub.toml")  # relative paths and Python modules are looked up beside it
     lines: dict[tuple[str | int, ...], int] = field(default_factory=dict, repr=False)
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
+    file: HubConfig | None = None  # all of it, if this is only the part that one hub runs; see `partitions/layout.py`
+    partition: int | None = None  # the number of the partition whose part this is
 
     def __repr__(self) -> str:
         return f"HubConfig({str(self.path)!r})"

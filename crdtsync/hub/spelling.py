@@ -21,7 +21,7 @@ def plain_form(key: str) -> str:
     """A key without case, padding, escapes, leading zeros and the punctuation of a UUID, and with times in UTC.
 
     Different records can have keys with the same plain form.  So it is a hint, to be used only on a key that has no
-    record of its own.
+    record of its own.  It also decides a record's partition, so a change of its result needs a migration.
     """
     return "/".join(_plain_part(part) for part in unquote(html.unescape(key)).split("/"))
 

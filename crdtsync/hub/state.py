@@ -26,6 +26,8 @@ FORMAT = 2  # the latest.  A cluster stays at format 1 until all its hubs can re
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
 
+PARTITION_BUCKETS = "~partition-"  # a node holds these only if it names them
+
 # In the records' bucket.
 ROOT = "~hub/"
 FORMAT_KEY = ROOT + "format"
@@ -36,6 +38,7 @@ READINGS = ROOT + "readings/"  # + digest of link: the expression and type of ea
 POLICIES = ROOT + "policies/"  # + entity: a digest of the rules by which its records were merged
 HEARTBEATS = ROOT + "nodes/"  # + node
 POSITIONS = ROOT + "positions/"  # + system/stream or system/poll
+DISPATCHED = ROOT + "dispatched/"  # + system: the serials of the last parcels that the partitions have stored
 NOTES = ROOT + "notes/"  # + system/digest of a name: what a connector remembers
 BACKFILLS = ROOT + "backfills/"  # + flow
 PAUSED = ROOT + "paused/"  # + flow
@@ -65,6 +68,7 @@ LISTS = ROOT + "lists/"  # + digest of link and document: the elements that it h
 LINES = ROOT + "lines/"  # + digest of entity, field and shipment/key: a line that the shipment has or had
 ACTIONS = ROOT + "actions/"  # + flow: when it began to ship, cancel or write notes
 GENERATED = ROOT + "generated/"  # + digest of entity and link: whether the table generates its key
+PARTITIONS = ROOT + "partitions/"  # + entity: the number of partitions among which its records are divided
 DERIVED = ROOT + "derived/"  # + entity: a digest of the query from which its records were last computed
 LARGE = ROOT + "large/"  # + entity: it has had a large value
 
@@ -89,6 +93,18 @@ class LinkInfo(Struct, array_like=True):
     system: str
     name: str  # `Flow.link`
     merged: bool  # false for a dry run, whose edits take no part in merging
+
+
+def partition_bucket(bucket: str, number: int) -> str:
+    """Has the records of one partition of the hub in `bucket`."""
+    return f"{PARTITION_BUCKETS}{bucket}-{number}"
+
+
+def log_bucket(bucket: str) -> str:
+    """Has the queues and logs of the hub in `bucket`."""
+    if bucket.startswith(PARTITION_BUCKETS):
+        return f"{bucket}-log"
+    return "~hub" if bucket == "default" else f"~hub-{digest(bucket)[:8]}"
 
 
 def entity_prefix(entity: str) -> str:
@@ -168,7 +184,7 @@ class State:
     def __init__(self, node: Node | Client, bucket: str = "default") -> None:
         self.node = cast("Node", node)  # a Client has the same calls, as far as operators' tools use them
         self.name = bucket
-        self.log_name = "~hub" if bucket == "default" else f"~hub-{digest(bucket)[:8]}"
+        self.log_name = log_bucket(bucket)
         self.bucket = self.node.bucket(bucket)
         self.rows = Rows(self.bucket)
         self.logs = Rows(self.node.bucket(self.log_name))

@@ -50,6 +50,7 @@ class Log(Connector):
     """Like a database: an exact log that marks the hub's writes."""
 
     marks_own_writes = True
+    serves_partitions = True
 
     @property
     def memory(self):

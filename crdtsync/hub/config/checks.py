@@ -11,7 +11,7 @@ from typing import Any
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
 from crdtsync.hub import expressions
-from crdtsync.hub.config import changes, derived, orders, stock
+from crdtsync.hub.config import changes, derived, orders, partitions, stock
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -31,9 +31,11 @@ FLOW_NAME = re.compile(r"[\w.-]{1,180}")
 
 
 def new_connector(config: HubConfig, system: str) -> Connector:
-    """A new, unconnected instance of a system's connector."""
+    """A new, unconnected instance of a system's connector.  It also knows the flows that other partitions run."""
     spec = config.systems[system]
-    return connector_class(spec.type)(spec, config.flows_of(system), config.folder)
+    own = {flow.name: flow for flow in config.flows}
+    flows = [own.get(flow.name, flow) for flow in config.file.flows] if config.file else config.flows
+    return connector_class(spec.type)(spec, [flow for flow in flows if flow.system == system], config.folder)
 
 
 class StoredNotes(Notes):
@@ -62,10 +64,11 @@ def connector_with_state(config: HubConfig, system: str, store: State) -> Connec
 
 def copies_json_null(config: HubConfig, flow: Flow) -> bool:
     """Whether the records of a flow's entity go from one table to another in systems that both have JSON's null."""
+    file = config.file or config
     flows = [
         other
-        for other in config.flows
-        if other.entity == flow.entity and connector_class(config.systems[other.system].type).has_json_null
+        for other in file.flows
+        if other.entity == flow.entity and connector_class(file.systems[other.system].type).has_json_null
     ]
     return any(one.inbound and other.outbound and one.link != other.link for one in flows for other in flows)
 
@@ -89,11 +92,12 @@ def problems(config: HubConfig) -> Findings:
     for entity in config.entities.values():
         yield from _entity(config, entity)
     yield from derived.problems(config)
+    yield from partitions.problems(config)
     mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
     yield from mistakes or list(id_problems(config)) or orders.problems(config)
     for name in () if mistakes else config.systems:
         connector = new_connector(config, name)
-        found = [*_directions(config, connector), *connector.validate()]
+        found = [*_directions(config, connector), *partitions.unfit_flows(config, connector), *connector.validate()]
         yield from ((keys_of(config, name, problem), problem.message) for problem in found if not problem.warning)
         connector.close()
 

@@ -15,6 +15,7 @@ from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.offers import Offer, offers_of
 from crdtsync.hub.pii import Cipher
+from crdtsync.hub.shares import Share
 from crdtsync.hub.spec import Flow, HubConfig, Table, location_field
 
 
@@ -34,6 +35,7 @@ class Route:
     # By field, the levels that the system changes by itself and does not count.  The hub keeps an account of each.
     offers: dict[str, Offer]
     counted_by_rows: frozenset[str]  # the entity's ledgers for which some flow has `movements.count`
+    share: Share | None = None  # in a partition, the records that it has
 
 
 def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State | None = None) -> dict[str, Route]:
@@ -64,9 +66,13 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             moves_rows=writer.outbound
             and writer.deliver == "state"
             and not (writer.dry_run or reader.dry_run or keeps_keys(config, writer))
+            and config.partition is None
             and connector.renames_in_place(writer),
             offers=_offers(config, flow, fields[flow.entity]),
             counted_by_rows=_counted_by_rows(config, flow.entity),
+            share=None
+            if config.partition is None
+            else Share(config.partition, config.entities[flow.entity].partitions),
         )
     return routes
 

@@ -42,6 +42,8 @@ class RecordReader:
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Raises Invalid, and has then changed no link, except by a rename.  It may commit the unit of work."""
+        if self._route.share and reading.key and not self._route.share.has(reading.key):  # a letter that was edited
+            raise Invalid(f"The key {reading.key!r} belongs to another partition. Change the row in its system again.")
         if reading.filtered and self._filter.is_stranger(work, reading) and self._keys.is_ordinary(work, reading):
             return reading.finding("filtered")
         if self._merges_each_event and self._follows_unmerged_edit(work, reading):

@@ -17,6 +17,7 @@ from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.connector_faults import check_page
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.pages import Origin
+from crdtsync.hub.partitions.keys import own_events
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.worker import WAKE, Worker
 
@@ -115,7 +116,8 @@ class Backfills:
     def _take_page(self, worker: Worker, route: Route, backfill: Backfill, page: Page) -> bool:
         """Returns whether to go on."""
         if page.total is not None:
-            backfill.total = page.total
+            backfill.total = page.total // (route.share.partitions if route.share else 1)
+        page.events = own_events(route, page.events)
         for start in range(0, max(len(page.events), 1), SCAN_STEP):
             events = page.events[start : start + SCAN_STEP]
             for event in events:

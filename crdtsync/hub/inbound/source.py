@@ -15,9 +15,13 @@ from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.inbound.inbox import InboxReader
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.inbound.remapping import remap_links
 from crdtsync.hub.inbound.streams import PageReader, Poller
 from crdtsync.hub.pages import Origin
+from crdtsync.hub.partitions.dispatcher import Dispatcher
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.layout import partitioned_readers
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.worker import WAKE, Worker
@@ -26,7 +30,8 @@ from crdtsync.hub.worker import WAKE, Worker
 class Source:
     """The readers of one system.  Pausing any of its inbound flows pauses all, since they share their positions."""
 
-    def __init__(self, pipeline: Pipeline, system: str) -> None:
+    def __init__(self, pipeline: Pipeline, system: str, exchange: Exchange | None = None) -> None:
+        """It needs the `exchange` if the file has partitions."""
         with closing(new_connector(pipeline.config, system)) as connector:
             methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
             flows = [flow for flow in connector.flows if flow.verify and not (flow.movements or flow.dry_run)]
@@ -36,18 +41,29 @@ class Source:
         self.gaps = self._intake.gaps
         self._flows = [route.flow for route in self._intake.routes]
         self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
-        self._pages = PageReader(pipeline, system, self._intake, self._backfills, methods - {"scan"})
+        passed_on = partitioned_readers(pipeline.config, system)
+        self._pages = self._page_reader(system, methods - {"scan"}, exchange, passed_on)
         self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval)
         self._intake.request_poll = self._poller.request
         inbox = InboxReader(pipeline, system, self._intake, self._backfills, self._poller)
         self._preparing, self._ready = threading.Lock(), False
         self._started = time.time()
         jobs = {"stream": self._pages.stream, "poll": self._poller.run, "scan": self._backfill, "inbox": inbox.drain}
+        flows = [*self._flows, *passed_on]
         self.workers = {
-            kind: Worker(pipeline, f"{kind}/{system}", partial(self._when_ready, job), system, self._flows)
+            kind: Worker(pipeline, f"{kind}/{system}", partial(self._when_ready, job), system, flows)
             for kind, job in jobs.items()
-            if self._flows and (kind in methods or kind == "inbox")
+            if (flows if kind == "stream" else self._flows) and (kind in methods or kind == "inbox")
         }
+
+    def _page_reader(
+        self, system: str, methods: set[str], exchange: Exchange | None, passed_on: list[Flow]
+    ) -> PageReader:
+        pipeline = self._pipeline
+        if exchange is not None and pipeline.config.partition is not None:
+            return ParcelReader(pipeline, system, self._intake, self._backfills, exchange)
+        dispatcher = Dispatcher(pipeline, exchange, system, passed_on) if exchange and passed_on else None
+        return PageReader(pipeline, system, self._intake, self._backfills, methods, dispatcher)
 
     # -- for deliveries
 
@@ -72,7 +88,7 @@ class Source:
     def _may_have_unseen_gap(self, reader: Route) -> bool:
         """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
         stream = self.workers.get("stream")
-        if stream is not None and stream.failures and time.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
+        if stream and self._pages.is_failing(stream) and time.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
             return True
         interrupted = self._pipeline.unanswered_at.get(reader.link_prefix, 0)
         return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))

@@ -7,6 +7,7 @@ import logging
 import threading
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import nullcontext
 from typing import Any, Literal
 
 from crdtsync.hub import state
@@ -17,6 +18,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.rereads import read_again
 from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.pages import Origin
+from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.generated_keys import note_generated_keys
 from crdtsync.hub.worker import WAKE, Worker
@@ -30,9 +32,16 @@ Method = Literal["stream", "poll"]
 
 class PageReader:
     def __init__(
-        self, pipeline: Pipeline, system: str, intake: Intake, backfills: Backfills, methods: set[str]
+        self,
+        pipeline: Pipeline,
+        system: str,
+        intake: Intake,
+        backfills: Backfills,
+        methods: set[str],
+        dispatcher: Dispatcher | None = None,
     ) -> None:
-        self._pipeline = pipeline
+        """The `dispatcher` takes the events of partitioned entities out of the stream."""
+        self._pipeline, self._dispatcher = pipeline, dispatcher
         self._transactions: WholeTransactions | None = None  # of a database's stream
         self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
         self.unstarted = set(methods)  # those that have not yielded a page yet
@@ -43,24 +52,25 @@ class PageReader:
         # the page is stored, since every attempt would take and return messages until the system drops them.
         self._unstored: Page | None = None
 
+    def is_failing(self, stream: Worker) -> bool:
+        return stream.failures > 0
+
     def stream(self, worker: Worker) -> None:
         try:
-            self.read("stream", worker)
+            with self._dispatcher.attached(worker) if self._dispatcher else nullcontext(True) as is_ready:
+                if is_ready:
+                    self.read("stream", worker)
         finally:
             worker.disconnect()
         worker.sleep(0 if worker.paused else WAKE)
 
     def read(self, method: Method, worker: Worker) -> bool:
         """Apply the pages of a stream or a poll.  Returns whether they came to an end."""
-        key = f"{state.POSITIONS}{self._system}/{method}"
-        position = self._store.rows.get(key)
         keeps_pages = method == "stream" and worker.connector.counts_deliveries
         if keeps_pages and self._unstored is not None:
-            position = self._apply(method, self._unstored, key, position)
+            self._apply(method, self._own_part(self._unstored, None, worker), None)
             self._unstored = None
-        if method == "stream" and worker.connector.can("transaction"):
-            self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
-        note_generated_keys(self._store, worker.connector)
+        position = self._begin(method, worker)
         pages: Iterator[Page] = getattr(worker.connector, method)(position)
         asked = time.time()
         try:
@@ -69,8 +79,10 @@ class PageReader:
                 if worker.stopping:
                     return False
                 check_page(page, method)
+                until = self._complete_until(page, asked, answered)
                 try:
-                    position = self._apply(method, page, key, position)
+                    own = self._own_part(page, until, worker) if method == "stream" else page
+                    position = self._apply(method, own, position)
                 except Exception:
                     if keeps_pages:
                         self._unstored = page
@@ -78,7 +90,7 @@ class PageReader:
                 if page.blocked is not None:
                     self._note_blocked(worker, page.blocked)
                 if method == "stream":
-                    self._note_progress(worker, page, asked, answered)
+                    self._note_progress(worker, page, until)
                 worker.succeeded()
                 self.unstarted.discard(method)
                 if worker.paused and not page.unfinished:
@@ -95,11 +107,24 @@ class PageReader:
         self.unstarted.discard(method)
         return True
 
-    def _apply(self, method: Method, page: Page, key: str, position: Any) -> Any:
+    def _begin(self, method: Method, worker: Worker) -> Any:
+        """Call it before the first page of a connection.  Returns the stored position."""
+        if method == "stream" and worker.connector.can("transaction"):
+            self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
+        note_generated_keys(self._store, worker.connector)
+        return self._store.rows.get(self._position_key(method))
+
+    def _position_key(self, method: Method) -> str:
+        return f"{state.POSITIONS}{self._system}/{method}"
+
+    def _own_part(self, page: Page, read_until: float | None, worker: Worker) -> Page:
+        return page if self._dispatcher is None else self._dispatcher.dispatch(page, read_until, worker)
+
+    def _apply(self, method: Method, page: Page, position: Any) -> Any:
         """Returns the stored position."""
         if page.gaps or page.rescan:
             self._note_gaps(page)
-        moved = page.position is not None and page.position != position
+        key, moved = self._position_key(method), page.position is not None and page.position != position
         origin, rows = Origin(method, time.time()), {key: page.position} if moved else None
         if method == "stream" and self._transactions is not None:
             self._transactions.apply(page, origin, rows)
@@ -107,10 +132,14 @@ class PageReader:
             self._intake.apply(page.events, origin, rows)
         if page.events or moved:
             self._unsynced.add(method)
-        if method in self._unsynced and page.acknowledges:
+        if page.acknowledges:
+            self._sync(method)
+        return self._store.rows.get(key) if moved else position  # a copy, since the connector may reuse its own
+
+    def _sync(self, method: Method) -> None:
+        if method in self._unsynced:
             self._store.node.sync()
             self._unsynced.discard(method)
-        return self._store.rows.get(key) if moved else position  # a copy, since the connector may reuse its own
 
     def _note_gaps(self, page: Page) -> None:
         gaps = page.gaps or [Gap(f"{self._system} has lost changes.")]
@@ -129,17 +158,20 @@ class PageReader:
             log.warning("%s is not read: %s", flow, reason)
         self._backfills.blocked = worker.details["blocked"] = reasons
 
-    def _note_progress(self, worker: Worker, page: Page, asked: float, answered: float) -> None:
-        """Call it once a page of the stream is stored.  The times are those before and after it was yielded."""
-        if (backlog := page.backlog) is not None:
+    def _complete_until(self, page: Page, asked: float, answered: float) -> float | None:
+        """What `read_until` is once a page is stored.  The times are those before and after it was yielded."""
+        if (backlog := page.backlog) is None:
+            return None if page.events or self.reports_backlog else asked
+        if backlog.seconds is not None:
+            return answered - backlog.seconds
+        return None if backlog.size else asked
+
+    def _note_progress(self, worker: Worker, page: Page, read_until: float | None) -> None:
+        """Call it once a page of the stream is stored."""
+        if page.backlog is not None:
             self.reports_backlog = True
-            worker.details["backlog"] = dataclasses.asdict(backlog)
-            if backlog.seconds is not None:
-                self.read_until = max(self.read_until, answered - backlog.seconds)
-            elif not backlog.size:
-                self.read_until = asked
-        elif not (page.events or self.reports_backlog):
-            self.read_until = asked
+            worker.details["backlog"] = dataclasses.asdict(page.backlog)
+        self.read_until = max(self.read_until, read_until or 0)
 
 
 class Poller:

@@ -13,6 +13,7 @@ from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
+from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partitions_with
 from crdtsync.hub.operations.reading import backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.pages import Invalid
@@ -24,6 +25,7 @@ from crdtsync.hub.state import State
 
 Row = dict[str, Any]
 NO_VALUE: Any = object()
+NO_BACKFILL = "There is nothing to backfill: "
 REFUSAL = "The resolution by "  # how the hub's reason for refusing a value starts
 
 
@@ -33,18 +35,23 @@ def pause(store: State, name: str, *, by: str = "") -> list[str]:
     A system's inbound flows share their positions, so pausing one stops reading for all of them.
     """
     hub = describe(store)
-    flows = hub.flows_named(name)
+    flows = hub.all_flows_named(name)
     with store.bucket.batch():  # so that a database gets no transaction for only some of its tables
         for flow in flows:
             store.rows.put(state.PAUSED + flow.name, {"time": time.time(), "by": by})
     store.node.sync()
-    unread = {flow.system for flow in flows if flow.inbound}
-    return [flow.name for flow in hub.flows if flow in flows or (flow.inbound and flow.system in unread)]
+    for number in partitions_with(hub, name):
+        in_partition(store, number, pause, name, by=by)
+    unread, everyone = {flow.system for flow in flows if flow.inbound}, [*hub.flows, *hub.partitioned_flows]
+    return [flow.name for flow in everyone if flow in flows or (flow.inbound and flow.system in unread)]
 
 
 def resume(store: State, name: str) -> list[str]:
     """Resume a flow, or all flows of a system.  Returns those that were paused."""
-    paused = [flow.name for flow in describe(store).flows_named(name) if store.rows.get(state.PAUSED + flow.name)]
+    hub = describe(store)
+    for number in partitions_with(hub, name):
+        in_partition(store, number, resume, name)
+    paused = [flow.name for flow in hub.all_flows_named(name) if store.rows.get(state.PAUSED + flow.name)]
     store.rows.delete_all(state.PAUSED + flow for flow in paused)
     store.node.sync()
     return paused
@@ -54,10 +61,16 @@ def backfill(store: State, name: str, direction: str = "") -> list[Row]:
     """Read all records again, or deliver them all again, for a flow or a system.
 
     Returns flow, direction and `replaces` for each backfill.  It has begun once `status.backfill_progress` has an id
-    other than that.
+    other than that.  Each partition has a backfill of its own, whose row also has the `partition`.
     """
-    beats, started, unreadable = heartbeats(store), [], ""
-    for flow in describe(store).flows_named(name):
+    hub, beats, unreadable = describe(store), heartbeats(store), ""
+    started: list[Row] = []
+    for number in partitions_with(hub, name):
+        try:
+            started += [row | {"partition": number} for row in in_partition(store, number, backfill, name, direction)]
+        except Rejected as error:
+            unreadable = error.message.removeprefix(NO_BACKFILL)
+    for flow in hub.flows_named(name):
         if flow.inbound and direction != "out":
             workers = beats.get(runner_of(beats, flow.system), {}).get("workers", {})
             before = backfill_progress(store, flow.name, "in")
@@ -70,7 +83,7 @@ def backfill(store: State, name: str, direction: str = "") -> list[Row]:
             _deliver_all(store, flow)
             started.append({"flow": flow.name, "direction": "out", "replaces": None})
     if not started:
-        raise Rejected(f"There is nothing to backfill: {unreadable or f'{name} has no flow in that direction.'}")
+        raise Rejected(NO_BACKFILL + (unreadable or f"{name} has no flow in that direction."))
     store.node.sync()
     return started
 
@@ -175,6 +188,8 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
     never seen is refused unless `unknown` is set, because a mistyped key would be blocked for good.
     """
     hub, deadline = describe(store), time.monotonic() + wait
+    if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
+        return in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait)
     hub.entity(entity)
     if not is_key(key):
         raise Rejected(f"A key is text of 1 to {state.KEY_BYTES_MAX} bytes.")

@@ -12,6 +12,7 @@ from typing import Any
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
+from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.ids.checks import problems as id_problems
@@ -115,7 +116,8 @@ def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
     try:
         with closing(new_connector(config, name)) as connector:
             found += connector.validate()
-            for problem in chain(_connected(connector), id_problems(config, connector)) if connect else ():
+            checks = chain(_connected(connector), id_problems(config, connector), related_tables(config, connector))
+            for problem in checks if connect else ():
                 if problem not in found:
                     found.append(problem)
             found += connector.check_fence() if connect and has_leases else []

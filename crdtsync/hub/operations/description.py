@@ -14,6 +14,8 @@ from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, Field, Flow
 from crdtsync.hub.state import State
 
+OTHER_BUCKETS = ("~hub", state.PARTITION_BUCKETS)  # that belong to a hub in another bucket
+
 
 class FlowInfo(Flow, forbid_unknown_fields=False):
     """A flow, with where its state is."""
@@ -30,16 +32,28 @@ class Description(msgspec.Struct):
     entities: dict[str, Entity]
     systems: dict[str, dict[str, Any]]
     flows: list[FlowInfo]
+    partitions: dict[str, int] = {}  # by entity, for those that are in other buckets and not in `entities`
+    partitioned_flows: list[FlowInfo] = []  # of those entities
+
+    @property
+    def partition_count(self) -> int:
+        return max(self.partitions.values(), default=0)
 
     def flows_named(self, name: str) -> list[FlowInfo]:
-        """One flow, or all flows of a system."""
-        found = [flow for flow in self.flows if flow.name == name] or [f for f in self.flows if f.system == name]
+        """One flow, or all flows of a system, without those that partitions run."""
+        return [flow for flow in self.all_flows_named(name) if flow.entity not in self.partitions]
+
+    def all_flows_named(self, name: str) -> list[FlowInfo]:
+        flows = [*self.flows, *self.partitioned_flows]
+        found = [flow for flow in flows if flow.name == name] or [flow for flow in flows if flow.system == name]
         if not found:
-            names = ", ".join([*self.systems, *(flow.name for flow in self.flows)])
+            names = ", ".join([*self.systems, *(flow.name for flow in flows)])
             raise NotFound(f"The hub has no flow, and no system with flows, named {name!r}.", hint=f"It has: {names}.")
         return found
 
     def entity(self, name: str) -> Entity:
+        if name in self.partitions:
+            raise Rejected(f"{name} has partitions.", hint=f"Name one, from 0 to {self.partitions[name] - 1}.")
         if name not in self.entities:
             raise NotFound(f"The hub has no entity {name!r}.", hint=f"It has: {', '.join(self.entities)}.")
         return self.entities[name]
@@ -64,7 +78,7 @@ class Description(msgspec.Struct):
 
 def find_all(node: Any, bucket: str | None = None) -> list[State]:
     """The state of every hub that has run in the node's cluster, or in one bucket."""
-    names = [name for name in node.buckets() if not name.startswith("~hub")] if bucket is None else [bucket]
+    names = [name for name in node.buckets() if not name.startswith(OTHER_BUCKETS)] if bucket is None else [bucket]
     return [store for name in names if (store := State(node, name)).check_format()]
 
 

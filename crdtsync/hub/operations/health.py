@@ -15,6 +15,8 @@ from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
+FAILING = ("open", "fallback", "retrying")
+STATES = (*FAILING, "stopped", "paused", "waiting", "running")  # of a flow; the worst of its threads counts
 RECENT_SECONDS = 30  # latency counts for the minutes that reach into this time
 LASTING_MINUTES = 5  # as in the alert
 DELIVERIES_MIN = 10  # a single one after an outage says little

@@ -20,6 +20,7 @@ from crdtsync.hub.connector_faults import check_page, check_range
 from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.pages import Invalid
+from crdtsync.hub.partitions.keys import own_events
 from crdtsync.hub.state import State
 
 JOINED_MAX = 500  # neighbouring ranges with no more records than this become one
@@ -128,7 +129,7 @@ class Listing:
 
     def _keyed(self, events: list[Event], asked: float) -> Listed:
         page = Listed(asked)
-        for event in events:
+        for event in own_events(self._side.route, events):
             if event.deleted:
                 continue
             try:

@@ -31,6 +31,7 @@ from crdtsync.hub.operations.listing import Listed, Listing
 from crdtsync.hub.operations.reading import shown
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.pages import Invalid
+from crdtsync.hub.partitions.layout import part_in
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, HubConfig
 from crdtsync.hub.state import State
@@ -70,6 +71,7 @@ class Reconciler:
         self, store: State, config: HubConfig, *, entity: str = "", limit: int = 20,
         progress: Callable[[str, int, int | None], None] = lambda flow, done, total: None,
     ) -> None:  # fmt: skip
+        config = part_in(config, store.name)
         self._store, self._config, self._limit, self._progress = store, config, limit, progress
         self._cipher, self._published = Cipher.of(config), describe(store)
         check_key(store, self._cipher)

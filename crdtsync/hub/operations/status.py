@@ -6,12 +6,15 @@ import time
 from collections import Counter
 from typing import Any
 
+from crdtsync import errors
 from crdtsync.hub import state
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
 from crdtsync.hub.merge import level_conflicts
-from crdtsync.hub.operations import health
+from crdtsync.hub.operations import health, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
+from crdtsync.hub.operations.health import FAILING, STATES
+from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import backlog, instant
 from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.state import State
@@ -19,8 +22,6 @@ from crdtsync.hub.state import State
 Row = dict[str, Any]
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
 CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
-FAILING = ("open", "fallback", "retrying")
-STATES = (*FAILING, "stopped", "paused", "waiting", "running")  # of a flow; the worst of its threads counts
 
 
 def heartbeats(store: State) -> dict[str, Row]:
@@ -74,7 +75,8 @@ def status(store: State) -> Row:
     """Nodes, systems, flows (one row for each direction), conflicts and dead letters.
 
     `problems` are why data does not move, and make `healthy` false.  `warnings` stop nothing else, but some need a
-    person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.
+    person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.  A hub that has
+    partitions also lists `partitions`, and everything else includes them.
     """
     hub, beats, now = describe(store), heartbeats(store), time.time()
     places, losses = [], []
@@ -120,8 +122,21 @@ def status(store: State) -> Row:
         warnings.append(
             f"Unexplained stock levels that wait for a person: {disputed:,}. See: crdtsync hub conflicts list"
         )
-    overall = "failing" if problems else "degraded" if warnings else "healthy"
-    return {"healthy": not problems, "state": overall, "problems": problems, "warnings": warnings, **found}
+    found = {"problems": problems, "warnings": warnings, **found}
+    if hub.partitions:
+        found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
+    overall = "failing" if found["problems"] else "degraded" if found["warnings"] else "healthy"
+    return {"healthy": not found["problems"], "state": overall, **found}
+
+
+def _partition_status(store: State, number: int) -> Row | str:
+    """Or why it is not known."""
+    try:
+        return in_partition(store, number, status)
+    except errors.Closed:
+        raise
+    except errors.CrdtsyncError as error:
+        return error.message
 
 
 def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: list[Row], gaps: dict[str, str]) -> None:

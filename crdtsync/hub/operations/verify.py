@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from typing import Any
 
 from crdtsync.hub import state
 from crdtsync.hub.config import derived
 from crdtsync.hub.logs import verifications
-from crdtsync.hub.operations import health
+from crdtsync.hub.operations import health, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import wait_until
 from crdtsync.hub.spec import QUERY
 from crdtsync.hub.state import State
+from crdtsync.threads import ThreadPool
 
 Row = dict[str, Any]
 
@@ -22,16 +25,30 @@ def verify(store: State, name: str = "", *, wait: float = 600) -> list[Row]:
     """Verify and repair a flow, a system's flows, a derived entity or all.  The request is stored, like a backfill's.
 
     Returns for each flow its `verification` as the status has it, with `flow`, and with `done`: whether the hub has got
-    through it within `wait` seconds.  `repaired` counts only since the request.
+    through it within `wait` seconds.  `repaired` counts only since the request.  Partitions are verified side by side.
     """
-    hub, request = describe(store), state.unique_id()
-    named = (health.verified_flow(hub, flow) for flow in _flows_named(hub, name))
-    before = {flow.name: report for flow in named if (report := _report(store, flow)) is not None}
-    if not before:
+    hub = describe(store)
+    with ThreadPool(max(hub.partition_count, 1), "verify") as pool:
+        numbers = partitions_with(hub, name)
+        others = [pool.submit(in_partition, store, number, verify_own, name, wait=wait) for number in numbers]
+        rows = verify_own(store, name, wait=wait)
+        by_flow = defaultdict(list)
+        for row in (row for other in others for row in other.result()):
+            by_flow[row["flow"]].append(row)
+    rows += [totals.verification(some) | {"done": all(row["done"] for row in some)} for some in by_flow.values()]
+    if not rows:
         raise Rejected(
             f"{f'No flow of {name}' if name else 'No flow'} can be verified.",
             hint="That takes a system that can list its records, and a hub that has run it.",
         )
+    return rows
+
+
+def verify_own(store: State, name: str, *, wait: float) -> list[Row]:
+    """`verify` for the flows of one bucket, which may be none."""
+    hub, request = describe(store), state.unique_id()
+    named = (health.verified_flow(hub, flow) for flow in _flows_named(hub, name))
+    before = {flow.name: report for flow in named if (report := _report(store, flow)) is not None}
     flows = [flow for flow in _flows_named(hub, "") if flow.name in before]
     for flow in flows:
         store.rows.put(state.VERIFY_REQUESTS + flow.name, request)

@@ -14,6 +14,7 @@ from crdtsync.hub.operations import views
 from crdtsync.hub.operations.derivation import derived_from
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
+from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import instant, is_key, shown
 from crdtsync.hub.records.accounts import stored_accounts
 from crdtsync.hub.records.ledger_reads import LONG_AGO
@@ -34,6 +35,8 @@ def why(store: State, name: str) -> Row:
     record also has `derived_from`.
     """
     hub = describe(store)
+    if (number := partition_of_record(hub, name)) is not None:
+        return in_partition(store, number, why, name)
     work = Work(store)
     record = locate(work, hub, name)
     entity, key, merged = record.entity, record.key, record.merged

@@ -5,6 +5,7 @@
 | `runner`          | the running hub                                                             |
 | `roles`           | which node runs each system, and which one merges                           |
 | `coordination`    | holds those roles, by the majority rule or with leases                      |
+| `partitions`      | runs a hub for each partition whose buckets the node holds                  |
 | `merging`         | on the node that merges: follows services' writes and other nodes' edits    |
 | `requests`        | on that node too: resolves conflicts and erases records, as operators ask   |
 | `reconfiguration` | adapts the stored state to a changed hub file, or refuses the change        |

@@ -20,6 +20,7 @@ from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.runtime.concurrency import Concurrency
+from crdtsync.hub.shares import Share
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.state import State
 from crdtsync.hub.worker import WAKE, Worker
@@ -83,7 +84,7 @@ def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, work
         written = service_writes(pipeline.state, entity, batch)
     if batch.snapshot_end:  # a snapshot reports no deletions
         written |= dict.fromkeys(_deleted_maps(pipeline.state, entity), 0)
-    _merge(pipeline, entity, written, all_fields=False)
+    _merge(pipeline, entity, _in_this_partition(pipeline, entity, written), all_fields=False)
     if pipeline.merging:
         consumer.commit()
     worker.succeeded()
@@ -108,6 +109,17 @@ def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
         for (key, change), row in zip(changes.items(), rows, strict=True)
         if read_published(row).values != (change.value or {})
     }
+
+
+def _in_this_partition(pipeline: Pipeline, entity: str, written: WrittenAt) -> WrittenAt:
+    """Two partitions with the same record would undo each other's writes."""
+    if (partition := pipeline.config.partition) is None:
+        return written
+    share = Share(partition, pipeline.config.entities[entity].partitions)
+    for key in (key for key in written if not share.has(key)):
+        log.error("The hub skips %s:%s, which is in the wrong partition. Use crdtsync.hub.bucket_of.", entity, key)
+        pipeline.stats.count(STORE, "in", "failed")
+    return {key: written_at for key, written_at in written.items() if share.has(key)}
 
 
 def _deleted_maps(store: State, entity: str) -> Iterator[str]:

@@ -33,6 +33,7 @@ def check(pipeline: Pipeline) -> None:
             cipher.unseal(rows.get(state.KEY_CHECK))
     except ValueError as error:
         raise ConfigError(f"{config.where('hub', 'pii_key')}: {error}") from None
+    _check_partitions(pipeline)
     before = rows.get(state.CONFIG, {"entities": {}, "flows": []})
     for name, entity in config.entities.items():
         if entity.sql and rows.get(state.DERIVED + name) is None and _has_edited_records(pipeline, name):
@@ -51,6 +52,21 @@ def check(pipeline: Pipeline) -> None:
     for flow in config.flows:
         if keys.get(flow.name, flow.key) != flow.key:
             log.warning("%s has a new `key`. Records under keys that it no longer has stay until deleted.", flow.name)
+
+
+def _check_partitions(pipeline: Pipeline) -> None:
+    """A record stays in the partition that it was stored in."""
+    config, store = pipeline.config, pipeline.state
+    file = config if config.file is None or config.partition is not None else config.file
+    for name, entity in file.entities.items():
+        before = store.rows.get(state.PARTITIONS + name)
+        if before is None and entity.is_partitioned and next(store.bucket.keys(state.entity_prefix(name)), None):
+            before = 1
+        if before not in (None, entity.partitions):
+            raise ConfigError(
+                f"{config.where('entities', name, 'partitions')}: {name} has run with partitions = {before}, which "
+                "cannot be changed. Give the entity a new name. Its records are then read from the systems again."
+            )
 
 
 def _forbidden(old: str, was_personal: bool, new: str, personal: bool) -> str:
@@ -89,13 +105,27 @@ def publish(pipeline: Pipeline) -> None:
     }
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
-    rows.put(state.CONFIG, {"entities": _published_entities(config), "systems": systems, "flows": flows})
+    published = {"entities": _published_entities(config), "systems": systems, "flows": flows}
+    rows.put(state.CONFIG, published | _publish_partitions(pipeline))
     if rows.get(state.FORMAT_KEY) >= 2:
         note_starts(pipeline)
     for entity, links in pipeline.links.items():
         rows.put(state.LINKS + entity, links)
     if pipeline.cipher is not None:
         rows.put(state.KEY_CHECK, pipeline.cipher.seal("key", state.KEY_CHECK))
+
+
+def _publish_partitions(pipeline: Pipeline) -> dict[str, Any]:
+    """Store how each entity is divided.  Returns what the main hub's description says about that."""
+    config = pipeline.config
+    entities = config.file.entities.values() if config.file else ()
+    divided = {entity.name: entity.partitions for entity in entities if entity.is_partitioned}
+    for name, partitions in divided.items():
+        pipeline.state.rows.put(state.PARTITIONS + name, partitions)
+    if config.file is None or config.partition is not None:
+        return {}
+    flows = [msgspec.structs.replace(flow, options=None, fields={}) for flow in config.file.flows]
+    return {"partitions": divided, "partitioned_flows": _plain([flow for flow in flows if flow.entity in divided])}
 
 
 def _published_entities(config: HubConfig) -> dict[str, Any]:

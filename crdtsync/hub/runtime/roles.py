@@ -57,7 +57,7 @@ class Roles:
         reached = {self._me, *alive, *(self._reachable() if needs_majority else ())}
         wanted = set()
         for role, listed in self._nodes.items():
-            nodes = listed or sorted({self._me, *alive})
+            nodes = listed or self._in_turn(sorted({self._me, *alive}))
             if role == MERGE:
                 # Of the nodes that run a system, so that the side of a partition that runs none does not merge.
                 running = {node for node, beat in alive.items() if any(beat["roles"])}
@@ -74,6 +74,11 @@ class Roles:
             if role in held or self.alone or (waited and free):
                 wanted.add(role)
         return wanted
+
+    def _in_turn(self, nodes: list[str]) -> list[str]:
+        """Each partition prefers another of the nodes that hold it, which spreads the work."""
+        first = (self._config.partition or 0) % len(nodes)
+        return nodes[first:] + nodes[:first]
 
     def _takes(self, beat: dict[str, Any] | None, role: str) -> bool:
         """Whether a hub's file has the role; during a change of the file it may not."""

@@ -23,9 +23,12 @@ from crdtsync.hub.outbound.actions.starts import note_starts
 from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
+from crdtsync.hub.partitions import layout
+from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
+from crdtsync.hub.runtime.partitions import PartitionHost
 from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.tables.keeper import with_table_keeper
@@ -42,19 +45,36 @@ log = logging.getLogger("crdtsync.hub")
 STOP_SECONDS = 5  # a call to a system that takes longer is abandoned; it is repeated after the next start
 
 
-def run(node: Node, config: HubConfig | str | os.PathLike[str]) -> Hub:
+def run(node: Node, config: HubConfig | str | os.PathLike[str], *, places_partitions: bool = True) -> Hub:
     """Start a hub on an open node, from a hub file or its loaded form.  Stop it before closing the node.
 
+    It runs the partitions whose buckets the node holds.  With `places_partitions` it first adds all of those.
     Raises ConfigError and ListenFailed.  A system that is down is no error: the hub keeps trying.
     """
-    return Hub(node, config if isinstance(config, HubConfig) else load(config))
+    return Hub(node, config if isinstance(config, HubConfig) else load(config), places_partitions=places_partitions)
+
+
+def run_partitions(node: Node, config: HubConfig) -> PartitionHost:
+    """Run only the partitions whose buckets the node holds, as a worker does.  Stop it before closing the node."""
+    host = _partition_host(node, config)
+    host.start(places=False)
+    return host
+
+
+def _partition_host(node: Node, config: HubConfig) -> PartitionHost:
+    return PartitionHost(node, config, lambda part, exchange: Hub(node, part, _exchange=exchange))
 
 
 class Hub:
     """A context manager.  `address` is the `host:port` at which it receives webhooks, or empty."""
 
-    def __init__(self, node: Node, config: HubConfig) -> None:
-        self.node, self.config, self.pipeline = node, config, Pipeline(node, config, spans_for(config, node.name))
+    def __init__(
+        self, node: Node, config: HubConfig, *, places_partitions: bool = True, _exchange: Exchange | None = None
+    ) -> None:
+        file, config = config, config if config.partition is not None else layout.main_part(config)
+        self.node, self.config, self.pipeline = node, file, Pipeline(node, config, spans_for(config, node.name))
+        self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
+        self._exchange = _exchange
         self.pipeline.stop_merging()
         reconfiguration.check(self.pipeline)
         store_origins(config, self.pipeline.state)
@@ -74,6 +94,10 @@ class Hub:
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
             reconfiguration.publish(self.pipeline)
+            if config is not file:
+                self.partitions = _partition_host(node, file)
+                self._exchange = self.partitions.exchange
+                self.partitions.start(places=places_partitions)
             self._coordination.start()
             self._beat()
         except BaseException:
@@ -143,6 +167,8 @@ class Hub:
         for worker in workers:
             worker.join(deadline - time.monotonic())
         self._held, self._released = {}, {}
+        if self.partitions is not None:
+            self.partitions.stop()
         self._coordination.stop()
         self.pipeline.stop_merging()
         if self.pipeline.spans:
@@ -209,7 +235,7 @@ class Hub:
             reconfiguration.drop_leftovers(pipeline)
             upkeep = Worker(pipeline, "upkeep", self._upkeep.run)
             return [*merging.workers(pipeline), upkeep, Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline))]
-        source = Source(pipeline, role)
+        source = Source(pipeline, role, self._exchange)
         routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
         states = [route for route in routes if route.flow.deliver == "state"]
         with closing(new_connector(pipeline.config, role)) as connector:

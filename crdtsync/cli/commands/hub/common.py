@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,6 +18,9 @@ from crdtsync.cli.options import Decorator, Duration, Function, Instant, Integer
 from crdtsync.cli.output import FORMS, Printer, as_json, cell, print_csv, say, table
 from crdtsync.daemon.escape import safe
 from crdtsync.hub.units import Seconds
+
+if TYPE_CHECKING:
+    from crdtsync.hub.state import State
 
 Row = dict[str, Any]
 CELL_MAX = 160  # characters of a table's cell
@@ -53,6 +56,9 @@ list_output_option: Decorator = click.option(
     "--output", "-o", type=click.Choice((*FORMS, "csv")), default="table", envvar="CRDTSYNC_OUTPUT",
     help="A table, one JSON document, one JSON line per row, or CSV.  [env: CRDTSYNC_OUTPUT; default: table]",
 )  # fmt: skip
+partition_option: Decorator = click.option(
+    "--partition", type=int, metavar="N", help="The partition, for the entities that have partitions."
+)
 yes_option: Decorator = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
@@ -70,7 +76,7 @@ def patience_option(default: float) -> Decorator:
     )  # fmt: skip
 
 
-def with_hub(function: Function) -> Function:
+def with_whole_hub(function: Function) -> Function:
     """Adds the options that name a node. The command gets the hub's `State` and the form of the output."""
 
     @functools.wraps(function)
@@ -82,6 +88,29 @@ def with_hub(function: Function) -> Function:
 
     bucket = click.option("--bucket", "-b", metavar="NAME", help="The hub's bucket, if the cluster has several hubs.")
     return connection_options(bucket(command))
+
+
+def with_hub(function: Function) -> Function:
+    """`with_whole_hub`, for a command that covers either the whole entities or one partition."""
+
+    @functools.wraps(function)
+    def command(store: State, output: str, partition: int | None, **given: Any) -> Any:
+        return function(chosen_partition(store, partition), output, **given)
+
+    return with_whole_hub(partition_option(command))
+
+
+def chosen_partition(store: State, partition: int | None) -> State:
+    """The state that `--partition` stands for. Without it, say what is left out."""
+    from crdtsync.hub.operations.description import describe
+    from crdtsync.hub.operations.partitions import partition_state
+
+    if partition is not None:
+        return partition_state(store, partition)
+    if (hub := describe(store)).partitions:
+        entities, last = ", ".join(hub.partitions), hub.partition_count - 1
+        say(f"This leaves out {entities}. For those records, add --partition with a number from 0 to {last}.")
+    return store
 
 
 def given(filters: Row) -> Row:

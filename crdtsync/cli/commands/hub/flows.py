@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from crdtsync.cli.commands.hub.common import Row, lines_of, plural, progress_bar, user, with_hub
+from crdtsync.cli.commands.hub.common import Row, lines_of, plural, progress_bar, user, with_whole_hub
 from crdtsync.cli.options import output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.cli.units import duration, size
@@ -26,7 +26,7 @@ name_argument = click.argument("name", metavar="FLOW|SYSTEM")
 
 @click.command("status")
 @click.option("--strict", is_flag=True, help="Exit with 1 if the hub is degraded too, as by drift or dead letters.")
-@with_hub
+@with_whole_hub
 @output_option
 def status(store: State, output: str, strict: bool) -> int:
     """Show nodes, systems and flows, and what needs attention.
@@ -49,6 +49,9 @@ def _status_lines(found: Row) -> Iterator[str]:
         [row | {"system": row["name"]} for row in found["systems"]], ("system", "type", "node", "inbox")
     )
     yield ""
+    if "partitions" in found:
+        yield from lines_of(found["partitions"], ("partition", "state", "node", "dead_letters", "open_conflicts"))
+        yield ""
     columns = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
     yield from lines_of(map(_flow_row, found["flows"]), columns)
     yield ""
@@ -95,7 +98,7 @@ def _flow_row(row: Row) -> Row:
 @name_argument
 @click.option("--direction", type=click.Choice(("in", "out")), help="Only read, or only deliver.  [default: both]")
 @click.option("--detach", is_flag=True, help="Return at once. `crdtsync hub status` shows the progress.")
-@with_hub
+@with_whole_hub
 def backfill(store: State, output: str, name: str, direction: str | None, detach: bool) -> None:
     """Read all records of a flow again, or deliver them all again.
 
@@ -110,16 +113,19 @@ def backfill(store: State, output: str, name: str, direction: str | None, detach
             _follow(store, **started)
 
 
-def _follow(store: State, flow: str, direction: str, replaces: str | None) -> None:
+def _follow(store: State, flow: str, direction: str, replaces: str | None, partition: int | None = None) -> None:
+    from crdtsync.hub.operations.partitions import partition_state
     from crdtsync.hub.operations.status import backfill_progress
 
+    store = store if partition is None else partition_state(store, partition)
+    label = f"{flow} ({direction})" if partition is None else f"{flow} ({direction}, partition {partition})"
     seen, began, reported = None, time.monotonic(), ""
     moved_at = began
     with progress_bar() as show:
         while True:
             progress = backfill_progress(store, flow, direction)
             if progress and progress["id"] != replaces:
-                show(f"{flow} ({direction})", progress["done"], progress["total"])
+                show(label, progress["done"], progress["total"])
                 if progress["state"] == "done":
                     break
             if progress != seen:
@@ -130,7 +136,7 @@ def _follow(store: State, flow: str, direction: str, replaces: str | None) -> No
                     say(f"Waiting for {flow}: {obstacle}")
                 reported = obstacle
             time.sleep(0.1)
-    say(f"{flow} ({direction}): backfilled {plural(progress['done'], 'record')} in {time.monotonic() - began:.1f} s.")
+    say(f"{label}: backfilled {plural(progress['done'], 'record')} in {time.monotonic() - began:.1f} s.")
 
 
 def _obstacle(store: State, flow: str, direction: str) -> str:
@@ -144,7 +150,7 @@ def _obstacle(store: State, flow: str, direction: str) -> str:
 
 @click.command("pause")
 @name_argument
-@with_hub
+@with_whole_hub
 def pause(store: State, output: str, name: str) -> None:
     """Pause a flow, or all flows of a system.
 
@@ -159,7 +165,7 @@ def pause(store: State, output: str, name: str) -> None:
 
 @click.command("resume")
 @name_argument
-@with_hub
+@with_whole_hub
 def resume(store: State, output: str, name: str) -> None:
     """Resume a paused flow, or all flows of a system."""
     from crdtsync.hub.operations import actions

@@ -10,16 +10,18 @@ import click
 
 from crdtsync.cli.commands.hub.common import (
     Row,
+    chosen_partition,
     confirm,
     filter_option,
     lines_of,
     list_output_option,
     moment,
+    partition_option,
     patience_option,
     plural,
     print_rows,
     progress_bar,
-    with_hub,
+    with_whole_hub,
     yes_option,
 )
 from crdtsync.cli.options import FilePath, Integer, Remote, connection_options, output_option
@@ -32,7 +34,7 @@ if TYPE_CHECKING:
 
 @click.command("why")
 @click.argument("key", metavar="KEY")
-@with_hub
+@with_whole_hub
 @output_option
 def why(store: State, output: str, key: str) -> None:
     """Explain where each value of a record came from.
@@ -92,10 +94,18 @@ def _edit(row: Row) -> Row:
     metavar="N",
     help="Differences to list for each flow; 0 for all.  [default: 20]",
 )
+@partition_option
 @connection_options
 @list_output_option
 def reconcile(
-    remote: Remote, file: Path, names: tuple[str, ...], entity: str | None, fix: bool, max_deletes: int, limit: int
+    remote: Remote,
+    file: Path,
+    names: tuple[str, ...],
+    entity: str | None,
+    fix: bool,
+    max_deletes: int,
+    limit: int,
+    partition: int | None,
 ) -> int:
     """Compare systems with the store, or two systems with each other.
 
@@ -111,7 +121,7 @@ def reconcile(
         raise click.UsageError("Name one system to compare it with the store, or two to compare them with each other.")
     config = load(file)
     with remote.client() as client, progress_bar() as show:
-        store = find(client, config.hub.bucket)
+        store = chosen_partition(find(client, config.hub.bucket), partition)
         reconciler = Reconciler(store, config, entity=entity or "", limit=limit, progress=show)
         results = reconciler.between(*names) if len(names) == 2 else []
         decisive = results
@@ -163,7 +173,7 @@ def _side(row: Row, name: str) -> str | None:
 @click.option("--unknown", is_flag=True, help="Erase the key in the targets even if the hub has never had it.")
 @yes_option
 @patience_option(30)
-@with_hub
+@with_whole_hub
 @output_option
 def forget(store: State, output: str, entity: str, key: str, unknown: bool, yes: bool, wait: float) -> int:
     """Erase a person in the store, the views and every target.

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from crdtsync.cli.commands.hub.common import Row, lines_of, patience_option, with_hub
+from crdtsync.cli.commands.hub.common import Row, lines_of, patience_option, with_whole_hub
 from crdtsync.cli.options import output_option
 from crdtsync.cli.output import Printer
 from crdtsync.daemon.escape import safe
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 @click.command("verify")
 @click.argument("name", metavar="[FLOW|SYSTEM|ENTITY]", default="")
 @patience_option(600)
-@with_hub
+@with_whole_hub
 @output_option
 def verify(store: State, output: str, name: str, wait: float) -> int:
     """Have the hub verify and repair flows and derived entities now, without waiting for their turn.

@@ -57,6 +57,7 @@ AnyWriter = TypeVar("AnyWriter", bound=Writer)
 class MySQL(Connector):
     Settings = Settings
     Options = table_modes.Options
+    serves_partitions = True
     marks_own_writes = True
     scans_cheaply = True
     has_json_null = True

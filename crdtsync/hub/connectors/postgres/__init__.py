@@ -68,6 +68,7 @@ RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to 
 class Postgres(Connector):
     Settings = Settings
     Options = Options
+    serves_partitions = True
     marks_own_writes = True
     scans_cheaply = True
     has_json_null = True

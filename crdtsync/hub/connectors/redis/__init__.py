@@ -24,6 +24,7 @@ def _packed_append(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
 class Redis(Connector):
     Settings = RedisSettings
     Options = RedisOptions
+    serves_partitions = True
     scans_cheaply = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:

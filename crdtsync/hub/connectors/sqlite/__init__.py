@@ -45,6 +45,7 @@ from crdtsync.hub.spec import Flow, System
 class SQLite(Connector):
     Settings = Settings
     marks_own_writes = True
+    serves_partitions = True
     scans_cheaply = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:

@@ -9,6 +9,8 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
 from crdtsync.hub import state
+from crdtsync.hub.config.partitions import related_tables
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.outbound.delivery import LINGER, Interrupted
 from crdtsync.hub.outbound.ordered import first_copy
 from crdtsync.hub.outbound.ordered.documents import WholeDocuments
@@ -151,6 +153,10 @@ class Group:
 
     def _read_tables(self) -> Tables:
         if self._tables is None:
+            if (file := self._pipeline.config.file) and (
+                tie := next(related_tables(file, self._worker.connector), None)
+            ):
+                raise Unavailable(tie.message)
             flows = [member.flow for member in self._system]
             self._tables = Tables(self._pipeline.config, flows, self._worker.connector)
             self._tables_read_at = time.monotonic()

@@ -1,0 +1,96 @@
+"""Checks the entities that have `partitions`.  Nothing may tie one of their records to another."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from crdtsync.errors import QueryError
+from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.connector import Connector, Problem
+from crdtsync.hub.spec import Entity, Flow, HubConfig
+
+Findings = Iterator[tuple[tuple[str | int, ...], str]]
+
+ADVICE = "Remove one of the two."
+TYING_KEYS = ("movements", "each", "lines", "table_like", "all_columns")  # of a flow
+
+
+def problems(config: HubConfig) -> Findings:
+    """(keys, message) for every mistake that shows without a connector."""
+    for name, entity in config.entities.items():
+        if entity.is_partitioned:
+            keys = ("entities", name, "partitions")
+            yield from ((keys, f"{name} cannot have `partitions`: {tie}. {ADVICE}") for tie in _ties(config, entity))
+    partitioned = [flow for flow in config.flows if config.entities[flow.entity].is_partitioned]
+    for index, flow in enumerate(config.flows):
+        if not config.entities[flow.entity].is_partitioned:
+            continue
+        for key in filter(lambda key: getattr(flow, key), TYING_KEYS):
+            yield ("flows", index, key), f"`{key}` does not work with the `partitions` of {flow.entity}. {ADVICE}"
+        if twin := next((other for other in partitioned if _read_the_same(flow, other)), None):
+            message = f"{twin.name} reads the same events. Only one of the two can have an entity with `partitions`."
+            yield ("flows", index, "resource"), message
+    listing = [name for name, system in config.systems.items() if len(set(system.nodes)) > 1]
+    if partitioned and listing and config.hub.coordination == "majority":
+        message = 'On several nodes, partitions need leases. Set coordination = "etcd" or "kubernetes" in [hub].'
+        yield ("systems", listing[0], "nodes"), message
+
+
+def _read_the_same(flow: Flow, other: Flow) -> bool:
+    are_readers = flow is not other and flow.inbound and other.inbound and flow.system == other.system
+    return are_readers and (flow.resource == other.resource or not (flow.resource and other.resource))
+
+
+def _ties(config: HubConfig, entity: Entity) -> Iterator[str]:
+    if entity.sql:
+        yield "it is derived by `sql`"
+    if entity.ids == "local":
+        yield 'it has ids = "local"'
+    yield from (f"`{name}` is a ledger" for name, field in entity.fields.items() if field.merge == "ledger")
+    for other in config.entities.values():
+        referred = {*other.foreign_keys.values(), *filter(None, (field.references for field in other.fields.values()))}
+        if referred and other is entity:
+            yield f"it refers to {min(referred)}"
+        elif entity.name in referred:
+            yield f"{other.name} refers to it"
+        if entity.name in _sources(other):
+            yield f"the query of {other.name} reads it"
+    yield from (f"it is the `lines` of {flow.name}" for flow in config.flows if flow.lines == entity.name)
+
+
+def _sources(entity: Entity) -> set[str]:
+    try:
+        return {use.table for use in definition_of(entity).uses} if entity.sql and entity.key else set()
+    except QueryError:  # which is reported as the query's mistake
+        return set()
+
+
+def unfit_flows(config: HubConfig, connector: Connector) -> Iterator[Problem]:
+    """The flows of partitioned entities that a system cannot serve."""
+    kind = connector.system.type
+    for flow in connector.flows:
+        if not config.entities[flow.entity].is_partitioned:
+            continue
+        if not connector.serves_partitions:
+            yield Problem(f"{flow.entity} has `partitions`, which {kind} does not support. {ADVICE}", flow, "entity")
+        elif flow.inbound and (not connector.can("stream") or connector.can("poll") or connector.can("receive")):
+            message = f"{flow.entity} has `partitions`, so it can only be read from a log or a queue."
+            yield Problem(f"{message} With these settings, {kind} has none.", flow, "entity")
+
+
+def related_tables(config: HubConfig, connector: Connector) -> Iterator[Problem]:
+    """The partitioned flows that write to a table with a foreign key to or from another flow's.  It connects.
+
+    Partitions write independently, so a parent's deletion could cascade to a row that another has yet to move.
+    """
+    divided = {name for name, entity in config.entities.items() if entity.is_partitioned}
+    writers = [flow for flow in connector.flows if flow.outbound and flow.deliver == "state"]
+    if not (connector.can("catalogue") and any(flow.entity in divided for flow in writers)):
+        return
+    tables = [(flow, table) for flow in writers if (table := connector.catalogue().table(flow.resource)) is not None]
+    for child, table in tables:
+        referred = {key.table for key in table.foreign_keys}
+        for parent in (flow for flow, other in tables if other.name in referred):
+            if flow := next((each for each in (child, parent) if each.entity in divided), None):
+                tie = f"the table {child.resource} has a foreign key to {parent.resource}"
+                yield Problem(f"{flow.entity} cannot have `partitions`: {tie}. {ADVICE}", flow, "entity")

@@ -1,0 +1,71 @@
+"""A partition's stream: the parcels that the main hub sends, in place of a connection to the system."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+
+from crdtsync import errors
+from crdtsync.hub import state
+from crdtsync.hub.inbound.backfills import Backfills
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.streams import PageReader
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.parcels import Parcel
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.worker import WAKE, Worker
+
+SILENCE_SECONDS = 2.0  # after which the main hub's stream is taken to be failing
+
+
+class ParcelReader(PageReader):
+    def __init__(
+        self, pipeline: Pipeline, system: str, intake: Intake, backfills: Backfills, exchange: Exchange
+    ) -> None:
+        super().__init__(pipeline, system, intake, backfills, {"stream"})
+        self._exchange, self._serial_key = exchange, state.DISPATCHED + system
+        self._flows = {route.flow.name for route in intake.routes}
+        self._serial = 0
+        self._position: object = None
+
+    def is_failing(self, stream: Worker) -> bool:
+        return time.time() > stream.succeeded_at + SILENCE_SECONDS
+
+    def stream(self, worker: Worker) -> None:
+        """A failure is the main hub's to report and to back off from, so the inlet stays open."""
+        partition, session = self._pipeline.config.partition, ""
+        assert partition is not None
+        self._serial = self._store.rows.get(self._serial_key, 0)
+        with self._exchange.open_inlet(partition, self._system, self._serial) as inlet:
+            while not (worker.stopping or worker.paused):
+                if (offer := inlet.take(WAKE)) is None:
+                    continue
+                try:
+                    if offer.session != session:
+                        self._position = self._begin("stream", worker)
+                    session = offer.session
+                    self._take(offer.parcel, worker)
+                except errors.Closed:
+                    raise
+                except Exception as error:
+                    worker.disconnect()
+                    inlet.finish(worker.message_for(error))
+                else:
+                    inlet.finish()
+
+    def _take(self, parcel: Parcel, worker: Worker) -> None:
+        page = parcel.page
+        self._position = self._apply("stream", dataclasses.replace(page, acknowledges=False), self._position)
+        if parcel.serial != self._serial:
+            self._store.rows.put(self._serial_key, parcel.serial)
+            self._serial = parcel.serial
+            self._unsynced.add("stream")
+        if page.acknowledges:
+            self._sync("stream")
+        if page.blocked is not None:
+            self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
+        self._note_progress(worker, page, parcel.read_until)
+        worker.succeeded()
+        self.unstarted.clear()
+        if page.events:
+            worker.yield_to_critical()

@@ -1,0 +1,84 @@
+"""Adds up what the partitions of a hub report, so that each flow has one row."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from crdtsync.hub.operations.health import STATES
+
+Row = dict[str, Any]
+
+VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "pending", "off", "verified")  # the worst first
+
+
+def status(main: Row, partitions: Sequence[Row | str]) -> Row:
+    """The main hub's status with that of each partition, or with the reason why it is not known."""
+    total = main | {"partitions": [], "problems": [*main["problems"]], "warnings": [*main["warnings"]]}
+    known = [each for each in partitions if isinstance(each, dict)]
+    for number, each in enumerate(partitions):
+        total["partitions"].append(_partition(number, each))
+        if isinstance(each, str):
+            total["problems"].append(f"Partition {number} cannot be reached. {each}")
+            continue
+        total["problems"] += [f"Partition {number}: {text}" for text in each["problems"]]
+        total["warnings"] += [f"Partition {number}: {text}" for text in each["warnings"]]
+    for count in ("open_conflicts", "overdue_conflicts", "dead_letters"):
+        total[count] += sum(each[count] for each in known)
+    conflicts: dict[str, int] = defaultdict(int, main["conflicts_by_entity"])
+    letters: dict[str, int] = defaultdict(int)
+    flows = defaultdict(list)
+    for each in known:
+        for entity, count in each["conflicts_by_entity"].items():
+            conflicts[entity] += count
+        for row in each["systems"]:
+            letters[row["name"]] += row["dead_letters"]
+        for row in each["flows"]:
+            flows[row["name"], row["direction"]].append(row)
+    return total | {
+        "conflicts_by_entity": dict(conflicts),
+        "systems": [row | {"dead_letters": row["dead_letters"] + letters[row["name"]]} for row in main["systems"]],
+        "flows": [*main["flows"], *map(_flow, flows.values())],
+    }
+
+
+def _partition(number: int, found: Row | str) -> Row:
+    if isinstance(found, str):
+        return {"partition": number, "state": "unreachable", "node": "", "dead_letters": None, "open_conflicts": None}
+    node = next((each["name"] for each in found["nodes"] if each["merges"]), "")
+    counts = {name: found[name] for name in ("dead_letters", "open_conflicts")}
+    return {"partition": number, "state": found["state"], "node": node, **counts}
+
+
+def _over(rows: Sequence[Row], name: str, combine: Callable[[Iterable[Any]], Any]) -> Any:
+    """None if a partition does not know."""
+    values = [row[name] for row in rows]
+    return None if None in values else combine(values)
+
+
+def _flow(rows: list[Row]) -> Row:
+    worst = min(rows, key=lambda row: STATES.index(row["state"]))
+    return worst | {
+        "lag": _over(rows, "lag", sum),
+        "freshness": _over(rows, "freshness", max),
+        "dead_letters": _over(rows, "dead_letters", sum),
+        "backfill": _over(rows, "backfill", lambda some: _backfill(list(some))),
+        "verification": _over(rows, "verification", lambda some: verification(list(some))),
+        "degraded": list(dict.fromkeys(reason for row in rows for reason in row["degraded"])),
+    }
+
+
+def _backfill(rows: list[Row]) -> Row:
+    slowest = next((row for row in rows if row["state"] == "running"), rows[0])
+    return slowest | {"done": _over(rows, "done", sum), "total": _over(rows, "total", sum)}
+
+
+def verification(rows: list[Row]) -> Row:
+    """Of one flow; see `health.verification_of`."""
+    worst = min(rows, key=lambda row: VERIFICATION_STATES.index(row["state"]))
+    total = worst | {name: _over(rows, name, sum) for name in ("records", "drift", "foreign", "repaired")}
+    total |= {"last": _over(rows, "last", min), "age": _over(rows, "age", max), "agreed": _over(rows, "agreed", min)}
+    if total["records"]:
+        total["agreed"] = sum(row["agreed"] * row["records"] for row in rows) / total["records"]
+    return total

@@ -1,0 +1,13 @@
+"""Divides an entity's records among several hubs, which share nothing but the reader of each system.
+
+The *main hub* has the whole entities, and reads the systems' streams.  Each partition is a hub on a bucket of its own.
+
+| module       | job                                                                        |
+|--------------|----------------------------------------------------------------------------|
+| `layout`     | the buckets, and the part of a hub file that each hub runs                 |
+| `keys`       | which partition a key or an event belongs to                               |
+| `parcels`    | a partition's part of a page, and its form between processes               |
+| `inlet`      | where a partition takes its parcels                                        |
+| `exchange`   | finds a partition's inlet, in this process or on another node              |
+| `dispatcher` | the main hub's side: divides a stream's pages, and knows when all are safe |
+"""

@@ -1,0 +1,179 @@
+"""The main hub's side of a stream that partitions read.
+
+The main hub stores the stream's position, and so lets the system forget a page, only when every partition has its part
+on disk.  After any failure the stream starts again from that position, and the partitions recognise the repeats.
+
+Parcels with events have rising *serials*, and both sides store the last one that is safe.  A partition that comes back
+with an earlier one has lost events, as after a failover to a replica that was behind, and is told of a gap.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import queue
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from crdtsync.hub import codec, state
+from crdtsync.hub.config.routes import compile_routes
+from crdtsync.hub.connector import Event, Gap, Page, Unavailable
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.inlet import Receiver
+from crdtsync.hub.partitions.keys import Splitter
+from crdtsync.hub.partitions.parcels import Parcel
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.worker import WAKE, Worker
+
+PARCELS_AHEAD = 4  # that may wait for a partition while the stream is read on
+PATIENCE_SECONDS = 10.0  # for which a partition may be starting or moving before that counts as a failure
+
+
+class Dispatcher:
+    """Of one system.  Only the thread of its stream uses it."""
+
+    def __init__(self, pipeline: Pipeline, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
+        """`flows` are the partitioned ones that read it."""
+        file = pipeline.config.file
+        assert file is not None
+        routes = compile_routes(file, pipeline.cipher)
+        self._exchange, self._system, self._rows = exchange, system, pipeline.state.rows
+        self._splitters = {
+            flow.resource: Splitter(routes[flow.name].mapper, file.entities[flow.entity].partitions) for flow in flows
+        }
+        self._shared = {flow.resource for flow in pipeline.config.flows_of(system) if flow.inbound}
+        self._couriers: list[_Courier] = []
+        self._position: Any = None  # the last that the stream has given
+
+    @contextmanager
+    def attached(self, worker: Worker) -> Iterator[bool]:
+        """Around one connection of the stream.  It waits for all partitions, and gives False if it is interrupted."""
+        self._position, session = None, state.unique_id()
+        try:
+            yield self._attach_all(worker, session)
+        except Unavailable:
+            if not worker.paused:  # a pause closes the inlets too
+                raise
+        finally:
+            while self._couriers:
+                self._couriers.pop().stop()
+
+    def _attach_all(self, worker: Worker, session: str) -> bool:
+        safe = self._rows.get(state.DISPATCHED + self._system, [])
+        count = max(splitter.partitions for splitter in self._splitters.values())
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while (number := len(self._couriers)) < count and not (worker.stopping or worker.paused):
+            try:
+                receiver, serial = self._exchange.attach(number, self._system, session)
+            except Unavailable as error:
+                if time.monotonic() > deadline:  # it does not back off, since that would delay a failover
+                    worker.failed(_about(number, error))
+                    deadline = time.monotonic() + PATIENCE_SECONDS
+                worker.state = worker.state if worker.failures else "waiting"
+                worker.sleep(WAKE / 4)
+            else:
+                expected = safe[number] if number < len(safe) else 0
+                self._couriers.append(_Courier(number, receiver, session, serial, expected))
+        return len(self._couriers) == count
+
+    def dispatch(self, page: Page, read_until: float | None, worker: Worker) -> Page:
+        """Send the partitions their parts, and return the main hub's.  Raises Unavailable."""
+        if page.position is not None:
+            self._position = codec.unpack(codec.pack(page.position))  # the connector may reuse its own
+        own, shares = self._divide(page.events)
+        for courier, events in zip(self._couriers, shares, strict=True):
+            courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, worker)
+        if not page.acknowledges:
+            return dataclasses.replace(page, events=own, position=None)
+        for courier in self._couriers:
+            courier.wait(worker, until_empty=True)
+        serials = [courier.serial for courier in self._couriers]
+        if serials != self._rows.get(state.DISPATCHED + self._system):
+            self._rows.put(state.DISPATCHED + self._system, serials)
+        return dataclasses.replace(page, events=own, position=self._position)
+
+    def _divide(self, events: list[Event]) -> tuple[list[Event], list[list[Event]]]:
+        """(the main hub's events, each partition's), all in their order."""
+        splitters = {each: self._splitter_for(each) for each in {event.resource for event in events}}
+        kept = {each for each, splitter in splitters.items() if splitter is None or self._shared & {"", each}}
+        # A copy, if a partition's thread gets the event too.
+        own = [
+            dataclasses.replace(each) if splitters[each.resource] else each for each in events if each.resource in kept
+        ]
+        passed: list[tuple[Splitter, Event]] = []
+        for event in events:
+            if (splitter := splitters[event.resource]) is not None and event.previous:
+                passed += [(splitter, each) for each in splitter.without_key_changes(event)]
+            elif splitter is not None:
+                passed.append((splitter, event))
+        numbers = {
+            splitter: iter(splitter.split([event for taker, event in passed if taker is splitter]))
+            for splitter in set(filter(None, splitters.values()))
+        }
+        shares: list[list[Event]] = [[] for _ in self._couriers]
+        for splitter, event in passed:
+            shares[next(numbers[splitter])].append(event)
+        return own, shares
+
+    def _splitter_for(self, resource: str) -> Splitter | None:
+        return self._splitters.get(resource) or self._splitters.get("")
+
+
+def _about(partition: int, error: Exception) -> Unavailable:
+    return Unavailable(f"Partition {partition} does not take changes. {error}")
+
+
+class _Courier:
+    """A thread that hands one partition its parcels, in order."""
+
+    def __init__(self, number: int, receiver: Receiver, session: str, serial: int, expected: int) -> None:
+        """`serial` is the partition's, and `expected` the one that it had confirmed."""
+        self._number, self._receiver, self._session = number, receiver, session
+        self.serial = max(serial, expected)  # of the last parcel that was sent
+        self._has_lost_events = serial < expected
+        self._parcels: queue.SimpleQueue[Parcel | None] = queue.SimpleQueue()
+        self._changed = threading.Condition()
+        self._waiting = 0  # parcels that are not stored yet
+        self._error: Exception | None = None
+        self._is_stopped = False
+        threading.Thread(target=self._run, name=f"hub courier/{number}", daemon=True).start()
+
+    def send(self, page: Page, read_until: float | None, worker: Worker) -> None:
+        self.wait(worker, until_empty=False)
+        if self._has_lost_events:
+            reason = f"Partition {self._number} has lost changes, as after a failover or a restore."
+            page.gaps, self._has_lost_events = [*page.gaps, Gap(reason)], False
+        if page.events or page.gaps or page.rescan:
+            self.serial = max(self.serial + 1, time.time_ns() // 1000)  # above those of a session that was cut short
+        with self._changed:
+            self._waiting += 1
+        self._parcels.put(Parcel(page, self.serial, read_until))
+
+    def wait(self, worker: Worker, *, until_empty: bool) -> None:
+        """Until all parcels are stored, or there is room for another.  Raises Unavailable."""
+        most = 0 if until_empty else PARCELS_AHEAD - 1
+        with self._changed:
+            while self._waiting > most and self._error is None and not worker.stopping:
+                self._changed.wait(WAKE)
+            if self._error is not None or self._waiting > most:
+                raise _about(self._number, self._error or Unavailable("The hub is stopping."))
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        self._parcels.put(None)
+
+    def _run(self) -> None:
+        while (parcel := self._parcels.get()) is not None and self._error is None and not self._is_stopped:
+            error = None
+            try:
+                is_stored = self._receiver.offer(self._session, parcel)
+                while not (is_stored or self._is_stopped):
+                    is_stored = self._receiver.wait(self._session)
+            except Exception as failure:
+                error = failure
+            with self._changed:
+                self._waiting, self._error = self._waiting - 1, error
+                self._changed.notify_all()

@@ -1,0 +1,93 @@
+"""Where a partition takes the parcels of one system's stream: one at a time, from the reader that attached last."""
+
+from __future__ import annotations
+
+import threading
+from typing import NamedTuple, Protocol
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.partitions.parcels import Parcel
+
+WAIT_SECONDS = 1.0  # for which one call waits, so that a long page is told from a node that does not answer
+
+
+class Receiver(Protocol):
+    """An inlet as the main hub sees it.  All methods raise Unavailable."""
+
+    def attach(self, session: str) -> int:
+        """Begin a connection of the stream, which ends any other.  Returns the serial of the last stored parcel."""
+
+    def offer(self, session: str, parcel: Parcel) -> bool:
+        """Hand over the next parcel, and `wait` for it."""
+
+    def wait(self, session: str) -> bool:
+        """Whether the last parcel is stored, after at most WAIT_SECONDS."""
+
+
+class Offer(NamedTuple):
+    session: str
+    parcel: Parcel
+
+
+class Inlet:
+    """The partition's thread calls `take`, and then `finish`."""
+
+    def __init__(self, serial: int) -> None:
+        self._changed = threading.Condition()
+        self._serial, self._session = serial, ""
+        self._offer: Offer | None = None  # until it is finished
+        self._is_taken = self._is_closed = False
+        self._error = ""  # why the session cannot go on
+
+    # -- for the main hub
+
+    def attach(self, session: str) -> int:
+        with self._changed:
+            if not self._is_taken:
+                self._offer = None
+            if not self._changed.wait_for(lambda: self._offer is None or self._is_closed, WAIT_SECONDS):
+                raise Unavailable("It is still storing a page.")
+            self._session, self._error = session, ""
+            self._check(session)
+            return self._serial
+
+    def offer(self, session: str, parcel: Parcel) -> bool:
+        with self._changed:
+            self._check(session)
+            self._offer = Offer(session, parcel)
+            self._changed.notify_all()
+        return self.wait(session)
+
+    def wait(self, session: str) -> bool:
+        with self._changed:
+            self._changed.wait_for(lambda: self._offer is None or self._is_closed, WAIT_SECONDS)
+            self._check(session)
+            return self._offer is None
+
+    def _check(self, session: str) -> None:
+        if self._is_closed:
+            raise Unavailable("It has stopped on its node.")
+        if session != self._session:
+            raise Unavailable("It has started again, or another node reads the system.")
+        if self._error:
+            raise Unavailable(self._error)
+
+    # -- for the partition
+
+    def take(self, timeout: float) -> Offer | None:
+        with self._changed:
+            self._is_taken = self._changed.wait_for(lambda: self._offer is not None, timeout)
+            return self._offer
+
+    def finish(self, error: str = "") -> None:
+        """The parcel that was taken is stored, unless there is an `error`."""
+        with self._changed:
+            if self._offer is not None and not error:
+                self._serial = self._offer.parcel.serial
+            self._offer, self._is_taken, self._error = None, False, error
+            self._changed.notify_all()
+
+    def close(self) -> None:
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()

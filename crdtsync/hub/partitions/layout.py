@@ -1,0 +1,93 @@
+"""The buckets of a hub's partitions, and the part of its file that each hub runs."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+
+from msgspec.structs import replace
+
+from crdtsync.hub import state
+from crdtsync.hub.shares import partition_of
+from crdtsync.hub.spec import Flow, HubConfig
+
+
+def partition_count(config: HubConfig) -> int:
+    """Of the entity that has the most; 0 if all entities are whole."""
+    return max((entity.partitions for entity in config.entities.values() if entity.is_partitioned), default=0)
+
+
+def buckets_by_partition(config: HubConfig) -> list[list[str]]:
+    """The buckets that a node has to hold to run each partition."""
+    buckets = [state.partition_bucket(config.hub.bucket, number) for number in range(partition_count(config))]
+    return [[bucket, state.log_bucket(bucket)] for bucket in buckets]
+
+
+def bucket_of(config: HubConfig, entity: str, key: str) -> str:
+    """The bucket in which a hub with this file keeps the record `<entity>:<key>`."""
+    partitions = config.entities[entity].partitions
+    if partitions == 1:
+        return config.hub.bucket
+    return state.partition_bucket(config.hub.bucket, partition_of(key, partitions))
+
+
+def main_part(config: HubConfig) -> HubConfig:
+    """What the main hub runs: the whole entities."""
+    divided = {name: entity.partitions for name, entity in config.entities.items() if entity.is_partitioned}
+    if not divided:
+        return config
+    return dataclasses.replace(
+        config,
+        entities={name: entity for name, entity in config.entities.items() if name not in divided},
+        flows=[flow for flow in config.flows if flow.entity not in divided],
+        file=config,
+    )
+
+
+def part_of(config: HubConfig, number: int) -> HubConfig:
+    """What the hub of one partition runs.  Any node that holds its buckets may run it."""
+    entities = {
+        name: each for name, each in config.entities.items() if each.is_partitioned and number < each.partitions
+    }
+    flows = [_share_of(flow, entities[flow.entity].partitions) for flow in config.flows if flow.entity in entities]
+    used = {flow.system for flow in flows}
+    settings = replace(
+        config.hub,
+        bucket=state.partition_bucket(config.hub.bucket, number),
+        listen="",
+        leases=replace(config.hub.leases, name=f"{config.hub.leases.name}-p{number}"),
+    )
+    return dataclasses.replace(
+        config,
+        hub=settings,
+        entities=entities,
+        systems={name: replace(system, nodes=[]) for name, system in config.systems.items() if name in used},
+        flows=flows,
+        file=config,
+        partition=number,
+    )
+
+
+def part_in(config: HubConfig, bucket: str) -> HubConfig:
+    """What the hub in a bucket runs of a file."""
+    for number in range(partition_count(config)):
+        if bucket == state.partition_bucket(config.hub.bucket, number):
+            return part_of(config, number)
+    return main_part(config)
+
+
+def _share_of(flow: Flow, partitions: int) -> Flow:
+    """A flow's limits are for all partitions together."""
+    return replace(
+        flow,
+        rate=flow.rate / partitions,
+        deletes_max=flow.deletes_max // partitions,
+        explicit_deletes_max=math.ceil(flow.explicit_deletes_max / partitions),
+    )
+
+
+def partitioned_readers(config: HubConfig, system: str) -> list[Flow]:
+    """The flows whose events the main hub passes on from a system's stream.  `config` is its part of the file."""
+    if config.file is None or config.partition is not None:
+        return []
+    return [flow for flow in config.file.flows_of(system) if flow.inbound and flow.entity not in config.entities]

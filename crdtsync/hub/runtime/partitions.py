@@ -1,0 +1,133 @@
+"""Runs a hub for each partition whose buckets this node holds."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Protocol
+
+from crdtsync import errors
+from crdtsync.hub.operations import actions, status, verify, why
+from crdtsync.hub.operations.partitions import answer, call_name
+from crdtsync.hub.partitions import layout
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.spec import HubConfig
+
+if TYPE_CHECKING:
+    from crdtsync import Node
+
+log = logging.getLogger("crdtsync.hub")
+
+LOOK_SECONDS = 0.2
+PLACING_SECONDS = 1.0
+GIVEN_UP_SECONDS = 10.0  # after which a partition runs again if its buckets have stayed
+# What a node that does not hold a partition may ask of this one.
+OPERATIONS: dict[str, Callable[..., object]] = {
+    each.__name__: each
+    for each in (
+        status.status,
+        verify.verify_own,
+        why.why,
+        actions.pause,
+        actions.resume,
+        actions.backfill,
+        actions.forget,
+    )
+}
+
+
+class Running(Protocol):
+    def stop(self) -> None: ...
+
+
+class PartitionHost:
+    """`start_hub` starts the hub of one partition.  `hubs` has the running ones by number."""
+
+    def __init__(self, node: Node, config: HubConfig, start_hub: Callable[[HubConfig, Exchange], Running]) -> None:
+        self._node, self._config, self._start_hub = node, config, start_hub
+        self._buckets = layout.buckets_by_partition(config)
+        self.exchange = Exchange(node, config)
+        bucket = config.hub.bucket
+        self._answering = node.answer(call_name(bucket), lambda _, request: answer(node, bucket, OPERATIONS, request))
+        self.hubs: dict[int, Running] = {}
+        self._failures: dict[int, str] = {}
+        self._given_up: dict[int, float] = {}  # by partition, the monotonic time until which it is not started
+        self._lock, self._stopping = threading.Lock(), threading.Event()
+        self._thread = threading.Thread(target=self._run, name="hub partitions", daemon=True)
+
+    def start(self, *, places: bool) -> None:
+        """`places`: the node first takes the buckets of all partitions.  After an exception, it has stopped."""
+        try:
+            if places:
+                self._take_all_buckets()
+            for number in filter(self._is_held, range(len(self._buckets))):
+                self._start(number)
+        except BaseException:
+            self.stop()
+            raise
+        self._thread.start()
+
+    def __enter__(self) -> PartitionHost:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def stop(self) -> None:
+        self._stopping.set()
+        if self._thread.is_alive():
+            self._thread.join()
+        while self.hubs:
+            self.hubs.popitem()[1].stop()
+        self._answering.close()
+        self.exchange.close()
+
+    def give_up(self, number: int) -> None:
+        """Stop a partition just before its buckets are dropped, so that another node takes over at once."""
+        with self._lock:
+            self._given_up[number] = time.monotonic() + GIVEN_UP_SECONDS
+            if (hub := self.hubs.pop(number, None)) is not None:
+                hub.stop()
+
+    def _take_all_buckets(self) -> None:
+        """Those that other members hold are copied in the background."""
+        held = self._node.status()["placement"]["own"]["buckets"]
+        if missing := [bucket for buckets in self._buckets for bucket in buckets if bucket not in held]:
+            with suppress(errors.WaitTimeout):
+                self._node.set_buckets([*held, *missing], timeout=PLACING_SECONDS)
+
+    def _start(self, number: int) -> None:
+        self.hubs[number] = self._start_hub(layout.part_of(self._config, number), self.exchange)
+
+    def _is_held(self, number: int) -> bool:
+        """Whether the node has all of its buckets, and keeps them."""
+        return all(self._node.name in self._node.holders(bucket) for bucket in self._buckets[number])
+
+    def _run(self) -> None:
+        try:
+            while not self._stopping.wait(LOOK_SECONDS):
+                for number in range(len(self._buckets)):
+                    with self._lock:
+                        self._follow_placement(number)
+        except errors.Closed:
+            pass
+
+    def _follow_placement(self, number: int) -> None:
+        try:
+            if not self._is_held(number):
+                self._given_up.pop(number, None)
+                if (hub := self.hubs.pop(number, None)) is not None:
+                    hub.stop()
+            elif number not in self.hubs and time.monotonic() > self._given_up.get(number, 0):
+                self._start(number)
+        except errors.BucketNotHeld:  # it is still being copied, or has just been given up
+            pass
+        except errors.Closed:
+            raise
+        except errors.CrdtsyncError as error:
+            if self._failures.get(number) != error.message:
+                log.error("Partition %d cannot run on this node. %s", number, error.message)
+            self._failures[number] = error.message
