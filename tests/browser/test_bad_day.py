@@ -1,6 +1,6 @@
 """Three browsers and a till sell and count the same products through 20 random cuts, reloads and server kills.
 
-Three servers run a hub, which writes the stock to two shops and to a SQLite ERP. Only the first server has that file.
+Three servers run a hub, which writes the stock to two shops and to a SQLite ERP. Each can take any of them over.
 The seed fixes the faults and the writes, but not how they interleave with replication.
 BAD_DAY_SEED sets another, and `pytest -s` prints the faults.
 """
@@ -190,7 +190,7 @@ def test_every_system_ends_with_the_stock_of_the_journals(tmp_path, launch, orig
         erp = stack.enter_context(closing(SQLiteErp(tmp_path)))
         erp.load({sku: groceries.Product(sku, Decimal(2), level) for sku, level in OPENING.items()})
         shops = {"shopify": stack.enter_context(ShopifyStandIn()), "woo": stack.enter_context(WooCommerceStandIn())}
-        systems = {"erp": erp.settings | {"path": str(tmp_path / "erp.db"), "nodes": SERVERS[:1]}}
+        systems = {"erp": erp.settings | {"path": str(tmp_path / "erp.db"), "nodes": SERVERS}}
         systems |= {name: shop.settings | SHOP_SETTINGS for name, shop in shops.items()}
         (tmp_path / "hub.toml").write_text(hub_file(systems))
         servers = stack.enter_context(cluster(tmp_path, SERVERS, provider, origin, "--hub", str(tmp_path / "hub.toml")))

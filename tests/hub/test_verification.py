@@ -741,6 +741,28 @@ def test_a_value_whose_echo_was_lost_does_not_win_against_later_edits(start, sys
     assert systems["cache"].get(key, "name") == "Second"
 
 
+@pytest.mark.parametrize(("typed", "asks"), [(9, True), (20, False)])
+def test_a_count_in_a_gap_is_not_dropped_for_being_a_level_that_the_hub_has_had(start, systems, typed, asks):
+    erp = systems["erp"]
+    erp.put("01", stock=10)
+    running = start(AFTER_GAPS, direction="both", entity='fields = { name = "lww", price = "lww", stock = "ledger" }')
+    for level in 9, 8:
+        running.node.map("item:01").ledger("stock").post(f"sale-{level}", -1)
+        until(lambda level=level: erp.get("01", "stock") == level)
+    settle(running, systems)
+    erp.answer = without_echoes(erp)
+    running.node.map("item:01").ledger("stock").post("sale-7", -1)
+    until(lambda: erp.get("01", "stock") == 7)
+    settle(running, systems)
+    erp.answer, erp.records["", "01"]["stock"] = lambda write: None, typed
+    report_gap(erp, "lost")
+    if asks:
+        until(lambda: list(views.conflict_log(running.pipeline.state, status="open")))
+        (conflict,) = views.conflict_log(running.pipeline.state, status="open")
+        actions.resolve(running.pipeline.state, conflict["id"], side="erp", by="test", reason="Counted.")
+    until(lambda: systems["cache"].get("01", "stock") == typed)
+
+
 def test_an_edit_in_a_gap_is_not_overwritten_by_the_write_whose_echo_was_lost(start, systems):
     running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
     erp.answer = without_echoes(erp)

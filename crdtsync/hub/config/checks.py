@@ -17,6 +17,7 @@ from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.leases.settings import mistakes as lease_mistakes
+from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.mapping.validation import load_schema, threshold
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
@@ -56,6 +57,7 @@ def connector_with_state(config: HubConfig, system: str, store: State) -> Connec
     """Like `new_connector`, for reading and writing records."""
     connector = new_connector(config, system)
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
+    connector.replicated_until = partial(heartbeats.replicated_until, store, connector.system)
     connector.stored_notes = StoredNotes(store, system)
     connector.may_roll_back = lambda: store.rows.get(FORMAT_KEY, FORMAT) < 2
     connector.keeps_json_null = lambda flow: copies_json_null(config, flow) and not connector.may_roll_back()

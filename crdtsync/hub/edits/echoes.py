@@ -6,13 +6,18 @@ edit, and reach every system although the decision waits for a person.  Both are
 
 The gap may also have swallowed an echo.  The next event then shows the hub's value, which must not pass for an edit: it
 would be dated now, and win against the edits that have followed it.
+
+A stock level must not even pass for a count, which would supersede the sales that are still on their way.  Where the
+hub cannot tell whether it has written a level, the edit is marked, and `merge/doubted_counts.py` asks a person.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.edit import EXISTS, UNKNOWN, Snapshot
-from crdtsync.hub.links.link import Link
+from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
+from crdtsync.hub.links.link import Link, Written
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.verifications import OpenGap
@@ -25,6 +30,16 @@ LOOK_BACK = 3600  # s before a gap was noticed, from which the change log is sea
 def open_gap(work: Work, route: Route) -> OpenGap | None:
     """None also for a flow that has no echoes."""
     return verifications.open_gap(work.state, route.flow.name) if route.two_way else None
+
+
+def claim_amounts(echo: Snapshot, link: Link, record: Record, names: list[str]) -> None:
+    """Mark these ledgers and sums as the hub's if an echo changes them, although the link knows of no such write.
+
+    The node that made it may have died before the link had replicated.  As an edit, the amount would count twice.
+    """
+    for name in echo.keys() & names - link.written.keys():
+        if link.known.get(name, UNKNOWN) != echo[name] and (name in link.known or name in record.merged.values):
+            link.written[name] = Written()
 
 
 def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Snapshot:
@@ -52,15 +67,43 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         if name in written and link.known.get(name, UNKNOWN) not in (value, merged[name])
     }
     ours = {name for name, value in unsure.items() if value in (merged[name], link.pending.get(name, UNKNOWN))}
-    if len(ours) < len(unsure):
-        # A write that was not confirmed before a crash has left no trace in the link.
-        for entry in ChangeLog(work.state).entries(record.entity, since=gap.since - LOOK_BACK, mentioning=[record.key]):
-            change = entry.change
-            if change.key == record.key and change.system != route.flow.system and change.new:
-                ours |= {name for name, value in unsure.items() if change.new.get(name, UNKNOWN) == value}
+    others = unsure.keys() - ours - (route.mapper.fields.ledgers if _can_doubt(work, record) else set())
+    for values in _values_from_elsewhere(work, route, record, gap) if others else ():
+        ours |= {name for name in others if values.get(name, UNKNOWN) == unsure[name]}
     for name in ours:
         link.take_echo(name, unsure[name])
     return bool(ours)
+
+
+def doubt_counts(work: Work, route: Route, record: Record, names: list[str], gap: OpenGap) -> None:
+    """Mark the edits of these ledgers, which have just been found, if the hub may have written their levels."""
+    link = work.link(record, route.link_prefix)
+    for name in record.merged.values.keys() & names if _can_doubt(work, record) else ():
+        edit = link.edits[name]
+        if link.doubted.get(name, NEVER) >= gap.since:
+            continue  # the hub has not written the level since that one
+        had_level = (values.get(name) == edit.value for values in _values_from_elsewhere(work, route, record, gap))
+        if _hides_writes(work, route, gap) or (name in link.written and any(had_level)):
+            link.doubted[name] = edit.time
+
+
+def _can_doubt(work: Work, record: Record) -> bool:
+    """A hub of format 1 refuses a link with the mark."""
+    return work.entity(record.entity).layout.format >= 2
+
+
+def _hides_writes(work: Work, route: Route, gap: OpenGap) -> bool:
+    """A gap stays open while a person has to decide about other records, but all its rows have been read by then."""
+    report = verifications.load_report(work.state, route.flow.name, route.fingerprint)
+    return gap.at_takeover and not (report and report.question and report.question.gap == gap.id)
+
+
+def _values_from_elsewhere(work: Work, route: Route, record: Record, gap: OpenGap) -> Iterator[Snapshot]:
+    """What the hub may have written.  A write that was not confirmed before a crash has left no trace in the link."""
+    for entry in ChangeLog(work.state).entries(record.entity, since=gap.since - LOOK_BACK, mentioning=[record.key]):
+        change = entry.change
+        if change.key == record.key and change.system != route.flow.system and change.new:
+            yield change.new
 
 
 def _take_lost_creation(link: Link, gap: OpenGap) -> bool:

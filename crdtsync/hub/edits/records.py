@@ -37,6 +37,8 @@ class RecordReader:
         self._keys = KeyReader(route, self._key_changes, self._overlaps)
         self.settled = SettledEdits(route, validator)
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
+        self._written_counts = _written_fields(route, routes, "ledger")
+        self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
         flows = [each.flow for each in routes if each.flow.entity == route.flow.entity]
         self._merges_each_event = any(flow.deliver == "changes" for flow in flows)
 
@@ -164,6 +166,8 @@ class RecordReader:
         route, event = self._route, arrival.event
         link = self._link(work, record, snapshot, own=event.own)
         gap, awaited, echoed = None if route.rules.history else echoes.open_gap(work, route), {}, False
+        if event.own and self._written_amounts:
+            echoes.claim_amounts(snapshot, link, record, self._written_amounts)
         if gap and event.own:
             snapshot = echoes.certain_part(snapshot, link, record, gap)
             # Until verification has judged the other fields, the hub must not write its values to them again.
@@ -181,6 +185,8 @@ class RecordReader:
         )
         if edited is None and not echoed:
             return False
+        if gap and edited:
+            echoes.doubt_counts(work, route, record, [name for name in self._written_counts if name in edited], gap)
         record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
@@ -246,6 +252,14 @@ class RecordReader:
             values = {name: snapshot.get(name) for name in edited if name != EXISTS}
             shown = masked(values) if snapshot[EXISTS] else "deleted"
             log.info("%s (dry run) would set %s: %s", self._flow.name, record.name, shown)
+
+
+def _written_fields(route: Route, routes: Sequence[Route], policy: str) -> list[str]:
+    """The fields with a policy that the hub both reads from a flow's system and writes to it."""
+    linked = [each for each in routes if each.two_way and each.link_prefix == route.link_prefix]
+    writers = [each.mapper for each in linked if each.flow.outbound and not each.flow.dry_run]
+    names = [name for name, found in route.rules.policies.items() if found == policy]
+    return [name for name in names if any(writer.sends(name) for writer in writers)]
 
 
 def _request_erasure(work: Work, records: list[Record], arrival: Arrival) -> None:

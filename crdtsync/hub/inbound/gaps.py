@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
-from crdtsync.hub.logs import verifications
+from crdtsync.hub.logs import heartbeats, verifications
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
@@ -27,17 +27,27 @@ class Gaps:
         self._pipeline, self._store, self.verified = pipeline, pipeline.state, verified
         self._flows = [route.flow for route in routes]
         self._brakes = [_Brake(flow) for flow in self._flows if flow.explicit_deletes_max and flow.name in verified]
+        self._started = time.time()
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
 
-    def note(self, gap: Gap, *, is_backfilled: bool) -> None:
-        """Call it before the position after the gap is stored.  `is_backfilled`: the other flows are read again."""
+    def note(self, gap: Gap, *, is_backfilled: bool, read_until: float) -> None:
+        """Call it before the position after the gap is stored.
+
+        `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
+        """
         reason = self._pipeline.config.redact(gap.reason)
         for flow in self._flows_of(gap.resource):
             if flow.name in self.verified:
                 log.warning("%s is verified at once. %s", flow.name, reason)
-                self._open(flow, gap.kind, reason)
+                self._open(flow, gap.kind, reason, at_takeover=self._is_at_takeover(flow, gap, read_until))
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def _is_at_takeover(self, flow: Flow, gap: Gap, read_until: float) -> bool:
+        """Whether the log is gone for a time in which another node may have run the system."""
+        if gap.resource or gap.kind not in ("lost", "failover") or read_until >= self._started:
+            return False
+        return bool(heartbeats.standbys(self._store, self._pipeline.config.systems[flow.system]))
 
     def holds_writes(self, route: Route) -> bool:
         """Whether a flow has a gap in its log, which may hide edits, and a verification is about to look for them."""
@@ -63,10 +73,10 @@ class Gaps:
             elif flow.deletes and not flow.dry_run:
                 flow_conflicts.open_about_gap(self._store, flow, reason)
 
-    def _open(self, flow: Flow, kind: verifications.GapKind, reason: str) -> None:
+    def _open(self, flow: Flow, kind: verifications.GapKind, reason: str, *, at_takeover: bool = False) -> None:
         with self._pipeline.lock:
             self._watched[flow.resource] = time.monotonic()
-            verifications.note_gap(self._store, flow.name, kind, reason)
+            verifications.note_gap(self._store, flow.name, kind, reason, at_takeover=at_takeover)
 
     def screen(self, events: list[Event]) -> list[Event]:
         """The events without the deletions that are held back."""

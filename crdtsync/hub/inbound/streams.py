@@ -144,7 +144,8 @@ class PageReader:
     def _note_gaps(self, page: Page) -> None:
         gaps = page.gaps or [Gap(f"{self._system} has lost changes.")]
         for gap in gaps:
-            self._intake.gaps.note(gap, is_backfilled=page.rescan and self._backfills.can_scan)
+            is_backfilled = page.rescan and self._backfills.can_scan
+            self._intake.gaps.note(gap, is_backfilled=is_backfilled, read_until=self.read_until)
         for route in self._intake.routes if page.rescan else ():
             flow = route.flow
             is_affected = any(not gap.resource or flow.resource in ("", gap.resource) for gap in gaps)

@@ -63,6 +63,7 @@ class Link(Struct, array_like=True):
     unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
     traces: list[str] = []  # the trace contexts of those edits, while tracing is on
     outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
+    doubted: dict[str, Time] = {}  # by ledger, the time of an edit that may be a write of the hub and no count
 
     # -- what the system has
 
@@ -343,9 +344,9 @@ class Link(Struct, array_like=True):
         return packed
 
     def _packed(self, format: int) -> bytes:
-        """A hub of format 1 refuses a row with the last field of `Link`, `Intent` or `OwnWrite`."""
+        """A hub of format 1 refuses a row with the last two fields of `Link`, or the last of `Intent` or `OwnWrite`."""
         stored = self if format >= 2 else self._in_format_1()
-        return codec.pack(astuple(stored)[:-1] if self.outside is None else stored)
+        return codec.pack(stored if self.doubted else astuple(stored)[: -2 if self.outside is None else -1])
 
     def _in_format_1(self) -> Link:
         intent, history = self.intent, self.history

@@ -15,6 +15,7 @@ from crdtsync.hub.logs.change_log import Movement
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.candidates import set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
+from crdtsync.hub.merge.doubted_counts import DoubtedCounts
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.records.departures import present_key
 from crdtsync.hub.records.ledger_reads import LONG_AGO, is_counted, level_of
@@ -41,7 +42,7 @@ class Ledgers:
 
     def __init__(self, fields: Fields, routes: list[Route], conflicts: Conflicts) -> None:
         self._specs, self._routes, self._conflicts = fields.entity.fields, routes, conflicts
-        self._totals = fields.totals
+        self._totals, self._doubted = fields.totals, DoubtedCounts(routes, conflicts)
         self._uncounted = {name for name in fields.ledgers if not any(_counts(route, name) for route in routes)}
 
     def merge(self, work: Work, record: Record, name: str, counts: list[Candidate], level: Any) -> list[LevelChange]:
@@ -52,6 +53,7 @@ class Ledgers:
         merged, stored = record.merged, work.state.bucket.map(record.name)
         ledger = stored.ledger(name)
         previous = record.cause.levels.get(name, self._last_level(record, name))
+        counts, doubted = self._doubted.split(record, name, counts)
         count = next((one for one in reversed(counts) if one.value is not None), None)
         self._note_posted_count(record, name, ledger, has_moved=level != previous)
         if name not in merged.winners and level is not UNKNOWN and not ledger.exists:
@@ -73,6 +75,7 @@ class Ledgers:
         if name not in merged.winners or type(level) is not int:
             return []
         self.publish(record, name, level)
+        self._doubted.review(work, record, name, doubted)
         return [] if previous is None else self._level_changes(name, previous, moves)
 
     def _note_posted_count(self, record: Record, name: str, ledger: Ledger, *, has_moved: bool) -> None:

@@ -188,7 +188,7 @@ class Side:
         sent = self.writer.mapper.select(merged.values) if self.writer and self._is_written(merged) else {}
         present = replace(link, known=fields.comparable(key, values, link.known, merged.values), pending={})
         for name, value in values.items():
-            written = name in sent and not merged.held(name)
+            written = name in sent and not merged.held_in(self.flow.link, name)
             expected = sent[name] if written else link.known.get(name)
             if not (present.has(name, expected) if written else present.known[name] == expected):
                 found.append(Difference("differing", name, value, expected, name in fields.personal))

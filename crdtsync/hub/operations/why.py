@@ -18,7 +18,7 @@ from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import instant, is_key, shown
 from crdtsync.hub.records.accounts import stored_accounts
 from crdtsync.hub.records.ledger_reads import LONG_AGO
-from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
@@ -158,8 +158,10 @@ def _note(store: State, record: str, merged: Merged, name: str, spec: Field) -> 
 
 
 def _account_notes(store: State, record: Record, links: dict[str, LinkInfo], name: str) -> Iterator[str]:
-    """What is unexplained about a level in each shop, and what became of the last such difference."""
+    """What is unexplained about a level in each system, and what became of the last such difference."""
     for prefix, link in links.items():
+        if record.merged.open_conflict(doubt := doubt_name(name, link.name)):
+            yield f"The level in {link.system} may be a count: conflict {record.merged.conflicts[doubt].id} is open."
         if (account := stored_accounts(store, record.entity, prefix, record.key).get(name)) is None:
             continue
         if account.disputed:

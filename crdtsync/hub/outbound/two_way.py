@@ -128,7 +128,7 @@ class TwoWay:
             return {**values, EXISTS: True} if flow.creates and (flow.deletes or not link.known) else {}
         lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
         lacking |= {name: level for name, level in levels.items() if level is not None}
-        return {name: value for name, value in lacking.items() if not merged.held(name)}
+        return {name: value for name, value in lacking.items() if not merged.held_in(flow.link, name)}
 
     def _newly_in_doubt(self, link: Link, intent: Intent, doubts: Snapshot) -> bool:
         """Whether a snapshot that came after the earlier plan disputes a field, which must be read before a write.

@@ -13,7 +13,7 @@ from crdtsync.hub import state
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.logs import change_starts, cursors
-from crdtsync.hub.merge import flow_conflicts, level_conflicts
+from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
@@ -182,7 +182,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
         if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:
             flow_conflicts.lapse(store, id, "The flow was removed.")
-        elif row["kind"] == level_conflicts.KIND and not _is_judged(pipeline, row):
+        elif row["kind"] == level_conflicts.KIND and not (doubted_counts.is_doubt(row) or _is_judged(pipeline, row)):
             flow_conflicts.lapse(store, id, "No flow writes this level to the system any more.")
 
 

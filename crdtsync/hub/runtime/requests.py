@@ -10,11 +10,13 @@ from crdtsync.hub import state
 from crdtsync.hub.edits import overlaps
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import change_starts
-from crdtsync.hub.merge import flow_conflicts, level_conflicts
+from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
+from crdtsync.hub.merge.policies import RESOLUTION
 from crdtsync.hub.merge.publishing import publish
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Merged, Winner
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import undoing
 from crdtsync.hub.tracing.context import TraceMark
 from crdtsync.hub.upkeep import pieces
@@ -42,6 +44,9 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> No
         if flow_conflicts.is_about_flow(row):
             flow_conflicts.resolve(pipeline.state, row, value, by, reason)
             return
+        if doubted_counts.is_doubt(row):
+            resolve_doubt(pipeline, work, row, value, by, reason)
+            return
         if row["kind"] == level_conflicts.KIND:
             level_conflicts.resolve(work, row, value, by, reason)
             return
@@ -55,6 +60,14 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> No
         else:
             record.cause.correlation = f"conflict-{id}"
             merger.resolve(work, record, name, value, by, reason)
+
+
+def resolve_doubt(pipeline: Pipeline, work: Work, row: dict[str, Any], value: Any, by: str, reason: str) -> None:
+    """Decide whether a database's level was a count."""
+    record = work.record(row["entity"], row["key"])
+    if (at := doubted_counts.resolve(pipeline.conflicts, record, row, value, by, reason)) is not None:
+        record.cause.correlation, record.cause.system = row["correlation"], RESOLUTION
+        record.cause.time = pipeline.mergers[record.entity].overrule(work, record, row["field"], value, at)
 
 
 def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:

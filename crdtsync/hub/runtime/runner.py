@@ -18,6 +18,7 @@ from crdtsync.hub.config.shops import is_action
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
+from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.outbound.actions.delivery import ActionDelivery
 from crdtsync.hub.outbound.actions.starts import note_starts
 from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
@@ -253,6 +254,7 @@ class Hub:
     def _write_heartbeat(self) -> None:
         beat = {
             "time": time.time(),
+            "seen": heartbeats.times_seen(self.pipeline.state),
             "started": self._started,
             "stopped": self._stopped,
             "address": self.address,

@@ -44,6 +44,7 @@ import psycopg2
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors import table_modes
+from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.postgres import checks, fence
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
@@ -100,7 +101,7 @@ class Postgres(Connector):
 
     def stream(self, position: Any) -> Iterator[Page]:
         with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:
-            yield from replication.follow()
+            yield from replication.follow(Acknowledgements(self.replicated_until))
 
     def lists_records(self, flow: Flow) -> bool:
         return bool(flow.options.mode != "outbox")

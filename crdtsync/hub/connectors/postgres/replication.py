@@ -1,7 +1,7 @@
 """Follows a replication slot.
 
 A position holds an LSN before which every transaction has been yielded in full.  Only positions that the hub has
-stored are confirmed.
+stored, and that have reached its standbys, are confirmed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from psycopg2 import errors
 from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Gap, Page, Unavailable
+from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres.completion import complete
 from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
 from crdtsync.hub.connectors.postgres.lineage import Lineage, Resumption
@@ -47,6 +48,7 @@ class Replication:
         self.watch, self.progress = Watch(db, publication, self.position), Progress(db)
         self.cursor: Any = None
         self.confirmed = 0
+        self._offered: Commit | None = None  # the last transaction before the last call of `_confirm`
         self._needs_witness = False  # changes were read after the last one
         self._without_loss: Gap | None = None  # a restore after which the slot has every later change
         gaps = self._resume(is_first=not stored)
@@ -89,7 +91,7 @@ class Replication:
             source.restores = self.position.restores
         self.decoder.use(self.watch.sources)
 
-    def follow(self) -> Iterator[Page]:
+    def follow(self, acknowledgements: Acknowledgements[int]) -> Iterator[Page]:
         decoder = self.decoder
         self._start()
         yield from self._pages()
@@ -116,8 +118,15 @@ class Replication:
                 backlog = self.progress.backlog(decoder.lsn, decoder.commit_time)
                 yield Page(backlog=backlog, unfinished=decoder.in_transaction)
             if now >= confirm_at:
-                self.cursor.send_feedback(write_lsn=stored, flush_lsn=stored, force=True)
-                self.confirmed, confirm_at = stored, now + CONFIRM_SECONDS
+                self._confirm(acknowledgements, stored)
+                confirm_at = now + CONFIRM_SECONDS
+
+    def _confirm(self, acknowledgements: Acknowledgements[int], stored: int) -> None:
+        """While idle, psycopg2 confirms the end of the log instead.  A standby that lacks that position sees a gap."""
+        is_idle, self._offered = self.decoder.last_commit == self._offered, self.decoder.last_commit
+        if (lsn := acknowledgements.due(stored, is_idle=is_idle)) is not None:
+            self.cursor.send_feedback(write_lsn=lsn, flush_lsn=lsn, force=True)
+            self.confirmed = lsn
 
     def _look(self) -> bool:
         """Collect the gaps that the catalog shows.  Returns whether the hub has anything else to store."""

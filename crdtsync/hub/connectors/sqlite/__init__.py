@@ -26,6 +26,7 @@ from typing import Any
 
 from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import checks
@@ -85,7 +86,7 @@ class SQLite(Connector):
 
     def stream(self, position: Any) -> Iterator[Page]:
         follower = Follower(self._database, self.system.name, self._inbound, self.settings.check_interval)
-        for page in follower.pages(position):
+        for page in follower.pages(position, Acknowledgements(self.replicated_until)):
             if page.position is not None and self.may_roll_back():
                 page.position = Position.of(page.position).seq
             yield page

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page
+from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, ChangeTable, Position, event_of, gap_of
 from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row
 from crdtsync.hub.connectors.sqlite.installation import Installation
@@ -33,10 +34,10 @@ class Follower:
         self._file_state: object = None
         self._changed_at = self._read_at = 0.0
 
-    def pages(self, stored: Any) -> Iterator[Page]:
+    def pages(self, stored: Any, acknowledgements: Acknowledgements[Position]) -> Iterator[Page]:
         yield self._start(None if stored is None else Position.of(stored))
         while True:
-            self._prune()
+            self._prune(acknowledgements)
             yield self._next_page()
 
     def _start(self, position: Position | None) -> Page:
@@ -142,14 +143,16 @@ class Follower:
         at = changes.time_after(position.seq) if position.seq >= self._last_gap else None
         return Backlog(size, seconds=None if at is None else max(time.time() - at, 0))
 
-    def _prune(self) -> None:
-        """Delete the changes that the hub has stored, unless that means waiting for another writer."""
+    def _prune(self, acknowledgements: Acknowledgements[Position]) -> None:
+        """Delete the changes that the hub and its standbys have, unless that means waiting for another writer."""
         if self._pruned == self._position or time.monotonic() < self._pruned_at + PRUNE_SECONDS:
             return
         self._pruned_at = time.monotonic()
+        if (position := acknowledgements.due(self._position)) is None:
+            return
         with suppress(Busy):
             with self._database.writing(wait=False) as db:
                 changes = ChangeTable(db, self._system)
-                if changes.exists and changes.relation_to(self._position) == "continues":
-                    changes.prune(self._position)
-            self._pruned = self._position
+                if changes.exists and changes.relation_to(position) == "continues":
+                    changes.prune(position)
+            self._pruned = position

@@ -1,0 +1,191 @@
+"""A node writes to a database whose level counts, and dies before any other node has heard of that."""
+
+import time
+
+import pytest
+
+from crdtsync.hub import state
+from crdtsync.hub.logs import heartbeats
+from crdtsync.hub.operations import actions
+from crdtsync.hub.operations.status import status
+from crdtsync.hub.operations.why import why
+from tests.hub.helpers import ready, rows, until
+from tests.hub.ids.databases import MariaDB, Postgres, SQLite
+from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
+from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+
+FILE = """
+[hub]
+failover_after = {failover_after}
+[entities.product.fields]
+title = "lww"
+stock = "ledger"
+points = "sum"
+[systems.erp]
+{settings}
+nodes = ["node0", "node1", "node2"]
+[[flows]]
+system = "erp"
+entity = "product"
+direction = "both"
+resource = "products"
+key = "sku"
+map = {{ title = "title", stock = "stock", points = "points" }}
+"""
+long = pytest.mark.long
+
+
+class Takeover:
+    """Hubs run on the nodes `a` and `b`, a third node is the witness, and `till` is offline from the cut on."""
+
+    def __init__(self, cluster, hub, erp):
+        self.cluster, self._hub, self.erp = cluster, hub, erp
+        self.a, self.b, self.till = cluster[0], cluster[1], cluster.add_edge()
+        erp("CREATE TABLE products (sku varchar(20) PRIMARY KEY, title text, stock integer, points integer)")
+        erp("INSERT INTO products VALUES ('sold', 'Old', 100, 5), ('counted', 'Old', 100, 5)")
+        self.first, self.second = self._start(self.a, 600), self._start(self.b, 600)  # so that `a` does not step down
+        until(lambda: self.first.roles == ["erp"])
+        ready(self.first)
+        until(lambda: [self.stock(node, "counted") for node in cluster] == [100] * 4)
+
+    def _start(self, node, failover_after):
+        return self._hub(FILE.format(failover_after=failover_after, settings=self.erp.settings), node=node)
+
+    def row(self, sku):
+        return self.erp(f"SELECT title, stock, points FROM products WHERE sku = '{sku}'")[0]
+
+    def stock(self, node, sku):
+        return node.map(f"product:{sku}").get("stock")
+
+    def sell(self, node, sku, units):
+        node.map(f"product:{sku}").ledger("stock").post(state.unique_id(), -units)
+
+    def cut(self):
+        self.cluster.wait_converged()
+        self.cluster.partition(self.a, self.till)
+
+    def fail_over(self):
+        """Once `a` has had the time to acknowledge all that it has read."""
+        beats = set()
+        until(
+            lambda: beats.add(self.first.pipeline.state.rows.get(state.HEARTBEATS + "node0")["time"]) or len(beats) > 3
+        )
+        self.first.stop()
+        self.second.stop()
+        self.second = self._start(self.b, 1)
+        until(lambda: self.second.roles == ["erp"])
+        self.store = self.second.pipeline.state
+
+    def conflicts(self):
+        return {row["key"]: row for row in rows(self.second, state.OPEN_CONFLICTS)}
+
+    def resolve(self, sku, **choice):
+        actions.resolve(self.store, self.conflicts()[sku]["id"], by="anna", reason="Asked", wait=20, **choice)
+
+    def until_stock(self, **levels):
+        def found():
+            return {sku: (self.row(sku)[1], self.stock(self.b, sku)) for sku in levels}
+
+        expected = {sku: (level, level) for sku, level in levels.items()}
+        try:
+            until(lambda: found() == expected)
+        except AssertionError:
+            assert found() == expected
+
+
+@pytest.fixture
+def day(request, tmp_path, crdtsync_cluster):
+    match getattr(request, "param", "sqlite"):
+        case "postgres":
+            erp = Postgres("erp", request.getfixturevalue("postgres_dsn"))
+        case "mariadb":
+            erp = MariaDB("erp", request.getfixturevalue("mariadb_url"))
+        case _:
+            erp = SQLite("erp", tmp_path)
+    return Takeover(crdtsync_cluster(3), request.getfixturevalue("hub"), erp)
+
+
+@pytest.mark.parametrize(
+    "day", ["sqlite", pytest.param("postgres", marks=long), pytest.param("mariadb", marks=long)], indirect=True
+)
+@pytest.mark.parametrize("was_written", [False, pytest.param(True, marks=long)])
+def test_the_successor_tells_the_hubs_level_from_a_count(day, was_written):
+    if was_written:
+        day.a.map("product:sold").update({"title": "Newer", "points": 4})
+        for units, level in (1, 99), (-1, 100):
+            day.sell(day.a, "sold", units)
+            day.until_stock(sold=level)
+        until(lambda: day.row("sold") == ("Newer", 100, 4))
+    day.cut()
+    day.sell(day.till, "sold", 10)
+    day.sell(day.till, "counted", 10)
+    day.erp("UPDATE products SET stock = 50 WHERE sku = 'counted'")
+    until(lambda: day.stock(day.a, "counted") == 50)
+    counted_at = day.a.map("product:counted").ledger("stock").counted_at.timestamp()
+    until(lambda: time.time() > counted_at + 1)  # MariaDB's log has whole seconds
+    day.sell(day.till, "counted", 1)
+    day.sell(day.a, "counted", 3)
+    day.sell(day.a, "sold", 2)
+    day.a.map("product:sold").update({"title": "New", "points": 7})
+    until(lambda: (day.row("sold"), day.row("counted")[1]) == (("New", 98, 7), 47))
+    day.fail_over()
+    day.until_stock(sold=100, counted=50)
+    day.cluster.heal()
+    day.until_stock(sold=88, counted=46)
+    until(lambda: day.row("sold") == ("New", 88, 7))
+    assert day.b.get("product:sold") == {"title": "New", "stock": 88, "points": 7}
+    assert not day.conflicts()
+
+
+@pytest.fixture
+def in_doubt(day, monkeypatch):
+    """`a` has been alone for so long that it has acknowledged a write of its own, and a count."""
+    monkeypatch.setattr(heartbeats, "AWAITED_SECONDS", 0)
+    day.cut()
+    day.sell(day.a, "sold", 2)
+    day.erp("UPDATE products SET stock = 50 WHERE sku = 'counted'")
+    until(lambda: (day.row("sold")[1], day.stock(day.a, "counted")) == (98, 50))
+    day.sell(day.till, "sold", 10)
+    day.fail_over()
+    until(lambda: len(day.conflicts()) == 2)
+    return day
+
+
+@pytest.mark.parametrize("day", ["sqlite", pytest.param("postgres", marks=long)], indirect=True)
+def test_where_the_log_is_gone_a_person_decides(in_doubt):
+    day = in_doubt
+    sides = {sku: [side["value"] for side in row["sides"]] for sku, row in day.conflicts().items()}
+    assert sides == {"sold": [98, 100], "counted": [50, 100]}
+    assert any("Unexplained stock levels" in warning for warning in status(day.store)["warnings"])
+    assert day.conflicts()["sold"]["id"] in str(why(day.store, "product:sold"))
+    day.sell(day.b, "counted", 1)
+    day.b.map("product:counted")["title"] = "New"
+    until(lambda: day.row("counted")[0] == "New" and day.stock(day.b, "counted") == 99)
+    assert (day.row("sold")[1], day.row("counted")[1]) == (98, 50)
+    day.resolve("sold", side="hub")
+    day.resolve("counted", side="erp")
+    day.until_stock(sold=100, counted=49)
+    day.cluster.heal()
+    day.until_stock(sold=88, counted=49)
+    assert not day.conflicts()
+
+
+@long
+def test_the_doubt_ends_when_the_node_returns_with_its_writes(in_doubt):
+    day = in_doubt
+    day.cluster.partition(day.till)
+    until(lambda: not day.conflicts())
+    day.until_stock(sold=98, counted=50)
+    day.cluster.heal()
+    day.until_stock(sold=88, counted=50)
+
+
+@long
+def test_a_new_count_ends_the_doubt(in_doubt):
+    day = in_doubt
+    day.erp("UPDATE products SET stock = 51 WHERE sku = 'counted'")
+    day.resolve("sold", value=70)
+    day.until_stock(sold=70, counted=51)
+    day.sell(day.b, "counted", 1)
+    day.until_stock(counted=50)
+    assert not day.conflicts()
