@@ -20,8 +20,9 @@ UNANSWERED_MAX = 4  # reports that may wait for an answer before the session sto
 class Reports:
     """The bucket states that one end of a session has sent and received."""
 
-    def __init__(self, ctx: Context, session: int) -> None:
-        self.ctx, self.session = ctx, session
+    def __init__(self, ctx: Context, session: int, entries_max: int) -> None:
+        """`entries_max` is the number of buckets that the peer accepts in one report."""
+        self.ctx, self.session, self._entries_max = ctx, session, entries_max
         self.theirs: dict[str, EdgeBucket] = {}
         self.complete = False  # whether `theirs` has listed all buckets yet
         self.seq = 0  # of the latest report sent
@@ -48,6 +49,10 @@ class Reports:
     def of(self, bucket: str) -> EdgeBucket:
         """Return the peer's state of a bucket."""
         return self.theirs.get(bucket) or EdgeBucket(bucket)
+
+    def lists(self, bucket: str) -> bool:
+        """Return whether either end has listed a bucket in this session."""
+        return bucket in self._mine or bucket in self.theirs
 
     def update(self, entry: EdgeBucket) -> None:
         """Set the local state of a bucket."""
@@ -76,7 +81,7 @@ class Reports:
         for bucket, since in self._unacknowledged.items():
             entry = self._mine[bucket]
             room -= len(entry.clock) + len(entry.synced) + len(entry.floor) + len(entry.problem) // ENTRY_BYTES + 4
-            fits = room >= 0 or not entries
+            fits = (room >= 0 and len(entries) < self._entries_max) or not entries
             self._unacknowledged[bucket] = (since or self.seq) if fits else 0
             entries += [entry] if fits else []
         asks = self._asks or bool(entries or self._terms)

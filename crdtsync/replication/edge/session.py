@@ -138,7 +138,8 @@ class Session:
         """Send this session's part of a batch: pushes in order of priority, a report, and fetches."""
         dirty, self._dirty, self.sender.room = self._dirty, set(), BATCH_BYTES
         for bucket in sorted(dirty, key=lambda name: (-self.channel.priority(name), name)):
-            self._send_bucket(bucket)
+            if not self.rules.omits(bucket):
+                self._send_bucket(bucket)
         if self.reports.wanted and (self.reports.is_urgent or not self.reports.congested):
             self.ctx.counters["edge_reports"] += 1
             self.ctx.send(self.link, self.reports.take(self.ctx.wall_ms))

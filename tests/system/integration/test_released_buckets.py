@@ -44,3 +44,17 @@ def test_it_agrees_on_a_recount_that_replaces_a_count_from_the_future(tmp_path: 
         old("node.ledger('tea').post('after', -2)")
         until(lambda: node.ledger("tea").value == 48, 60)
         assert old("node.ledger('tea').value") == 48
+
+
+def test_its_edge_node_links_to_a_server_with_many_emptied_buckets(tmp_path: Path, old: Released) -> None:
+    with crdtsync.open(None, name="new", listen="127.0.0.1:0", buckets_max=3) as node:
+        use_and_empty(node, range(10))
+        node.bucket("today").pncounter("sold").increment(5)
+        settings = {"name": "till", "role": "edge", "join": [node.address], "buckets_max": 3}
+        old(f"bool(node := crdtsync.open({str(tmp_path / 'old')!r}, **{settings!r}))")
+        old("node.sync_now(timeout=30)")
+        assert old("node.bucket('today').get('sold')") == 5
+        old("node.bucket('day-1').pncounter('sold').increment(2)")
+        until(lambda: node.bucket("day-1").get("sold") == 2, 60)
+        node.bucket("day-2").pncounter("sold").increment(7)
+        until(lambda: old("node.bucket('day-2').get('sold')") == 7, 60)
