@@ -246,11 +246,11 @@ class Checkers:
             if actor in self.history(bucket).retirements:  # a marker's events change no value
                 continue
             for event in self.history(bucket).by_actor.get(actor, [])[top.get(actor, 0) : seq]:
-                gone = had.get(event.row, {}).get(actor, 0) < event.seq <= collected.get(actor, 0)
+                in_no_row = had.get(event.row, {}).get(actor, 0) < event.seq
+                gone = in_no_row and (event.seq <= collected.get(actor, 0) or _may_leave_no_row(event))
                 if gone or self.history(bucket).overwritten(event, before):
                     continue
-                is_withdrawn = event.row.startswith(hand_backs.PREFIX) and event.row not in had  # it has no value
-                if is_withdrawn or event.row in unreadable:
+                if event.row in unreadable:
                     continue
                 if rescued.get(event.row, {}).get(actor, 0) < event.seq:
                     lost = f"event {event.seq} of actor {actor:x} on {event.row!r}"
@@ -444,3 +444,8 @@ class Checkers:
                 raise Violation(f"lost: {'; '.join(wrong)}")
             lost += count
         return lost
+
+
+def _may_leave_no_row(event: RowEvent) -> bool:
+    """Return whether a replay may drop an event's row: a hand-back's own, or a reset of a cell that is gone already."""
+    return event.row.startswith(hand_backs.PREFIX) or (event.kind == kernels.CELL and not event.payload)
