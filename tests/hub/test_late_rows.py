@@ -275,13 +275,35 @@ def test_copies_are_kept_for_as_long_as_a_silent_hub_may_have_overwritten_their_
         concurrency.Concurrency(world.new.pipeline),
         time.time() + 1e5,
     )
-    world.new.pipeline.note_apart(False)
     rows.put(state.HEARTBEATS + "node0", {"time": time.time(), "stopped": False})
     upkeep.remove_copies(tomorrow)
     assert {page.node for page in world.new.copied()} == {"node1"}
     rows.put(state.HEARTBEATS + "node0", {"time": tomorrow, "stopped": False})
     upkeep.remove_copies(tomorrow)
     assert not world.new.copied()
+
+
+def test_copies_of_settled_rows_outlast_a_partition_in_which_both_sides_run(world):
+    settled = world.old.copied()
+    world.old.pipeline.note_apart(True)
+    world.edit("b", y=1)
+    world.old.read("b")
+    upkeep = concurrency.Concurrency(world.old.pipeline)
+    assert len(world.old.copied()) > len(settled) > 0
+    upkeep.remove_copies(time.time() + 1e5)
+    assert world.old.copied() == settled
+
+
+def test_a_late_row_of_a_link_does_not_replace_a_newer_settled_link(world):
+    world.old.pipeline.take_standing(Standing(2, merging=False, alone=False, systems=frozenset("b")))
+    world.edit("b", y=1)
+    world.edit("b", y=2)
+    world.old.read("b")
+    world.new.catch_up()
+    world.heal()
+    world.finish(world.new)
+    assert world.everywhere(world.new) == {"x": 0, "y": 2, "z": None}
+    assert not [event for event in world.systems["b"].log[-2:] if event.own]
 
 
 def test_copies_that_exceed_a_row_are_divided(world):
@@ -343,9 +365,15 @@ def play(cluster, clock, seed, format):
         world.cut()
         steps(chance.randrange(25), old)  # and it is killed, or
         steps(chance.choice([0, 20]), old, new)  # it goes on for a while, or
+        if chance.random() < 0.3:  # without a quorum, both go on in the expanded form
+            for side in (old, new):
+                side.pipeline.note_apart(True)
+            steps(30, old, new)
         steps(chance.randrange(30), new)
         steps(chance.choice([0, 0, 8]), old)  # it wakes from a freeze
         world.heal()
+        for side in (old, new):
+            side.pipeline.note_apart(False)
         old, new = chance.sample([old, new], 2)  # either goes on
     steps(chance.randrange(10), old)
     world.finish(old)

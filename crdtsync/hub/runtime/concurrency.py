@@ -38,7 +38,6 @@ class Concurrency:
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline, self._store = pipeline, pipeline.state
         self._removed_at = time.monotonic()
-        self.look()
 
     def run(self, worker: Worker) -> None:
         self.look()

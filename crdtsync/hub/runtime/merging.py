@@ -46,7 +46,9 @@ def consumer_names(entity: str) -> tuple[str, str]:
 def workers(pipeline: Pipeline) -> list[Worker]:
     found = [Worker(pipeline, "merge", partial(_serve, pipeline))]
     if not pipeline.standing.alone:
-        found.append(Worker(pipeline, "copies", Concurrency(pipeline).run))
+        concurrency = Concurrency(pipeline)
+        concurrency.look()  # before the systems' threads start
+        found.append(Worker(pipeline, "copies", concurrency.run))
     for entity in pipeline.config.entities:
         pipeline.unfollowed.add(entity)
         if pipeline.state.rows.get(state.POLICIES + entity) is None:
