@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+FOLDER = "workers"  # in a node's directory; it has a store for each worker, named by its number
 _SEPARATOR = "~worker-"
 _NAME = re.compile(rf"(.+){_SEPARATOR}([1-9][0-9]*)", re.DOTALL)
 
