@@ -8,6 +8,7 @@ cdef enum:
     RUN = 1 << 29
     UNMAPPED_RECORDS = 8  # about as many pwrite calls as cost one page fault and its write protection
     ZEROS_SIZE = 1 << 16
+    UNMAPPED_SIZE = 1 << 15  # bytes from which a record's page faults in the mapping cost more than a pwrite call
     LARGE_RECORD = 1 << 18  # bytes from which checksumming and copying a record is worth releasing the GIL
 
 from clmul cimport crc_blocks, has_clmul
@@ -192,7 +193,7 @@ cdef class WalTail:
         if size >= LARGE_RECORD and self.base != NULL:
             return self.add_large(payload, size, flags)
         encode_head(head, <uint32_t>size | flags, &crc, self.next, self.synced, payload, size)
-        if self.base != NULL and not self.bypasses_mapping():
+        if self.base != NULL and not self.bypasses_mapping(size):
             self.check_room(RECORD_SIZE + size)
             memcpy(self.base + self.offset, head, RECORD_SIZE)
             memcpy(self.base + self.offset + RECORD_SIZE, payload, size)
@@ -208,7 +209,7 @@ cdef class WalTail:
         cdef Py_ssize_t offset = self.offset
         cdef unsigned char* at
         cdef Py_buffer mapping
-        cdef int file = self.file if self.bypasses_mapping() else -1
+        cdef int file = self.file if self.bypasses_mapping(size) else -1
         self.check_room(RECORD_SIZE + size)
         PyObject_GetBuffer(self.memory.obj, &mapping, PyBUF_WRITABLE)  # now nothing can unmap it
         at = self.base + offset
@@ -235,7 +236,7 @@ cdef class WalTail:
         encode_head(head, <uint32_t>(size + 2 * SLOT_SIZE) | RUN, &crc, self.next, self.synced, payload, size)
         encode_slot(slots, seq, ups, downs, crc)
         memcpy(slots + SLOT_SIZE, slots, SLOT_SIZE)
-        if self.base != NULL and not self.bypasses_mapping():
+        if self.base != NULL and not self.bypasses_mapping(size):
             self.check_room(total)
             memcpy(self.base + self.offset, head, RECORD_SIZE)
             memcpy(self.base + self.offset + RECORD_SIZE, payload, size)
@@ -250,9 +251,11 @@ cdef class WalTail:
         self.turn = 1
         return number
 
-    cdef inline bint bypasses_mapping(self) noexcept:
-        if self.unmapped == 0 or self.file < 0:
+    cdef inline bint bypasses_mapping(self, Py_ssize_t size) noexcept:
+        if self.file < 0:
             return False
+        if self.unmapped == 0:
+            return size >= UNMAPPED_SIZE
         self.unmapped -= 1
         return True
 

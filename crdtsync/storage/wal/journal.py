@@ -126,9 +126,12 @@ class Journal:
         room = self._room
         if len(payload) <= room:
             return self._append(payload, 0)
-        pieces = [payload[at : at + room] for at in range(0, len(payload), room)]
+        left = self._size - self.tail.offset - RECORD_SIZE
+        first = left if room // 2 <= left < room else room  # filling this segment may save creating another
+        pieces = [payload[:first], *(payload[at : at + room] for at in range(first, len(payload), room))]
         if self._disk.free() < (len(pieces) + 1) * self._size:
             raise DiskFull(f"The WAL needs {len(payload):,} bytes; the disk has {self._disk.free():,}.")
+        self.prepare()  # a failure here still leaves the WAL usable
         self._append_all(pieces)
         return self.last
 
