@@ -97,13 +97,19 @@ def block_head(bytes block not None):
 def blocks_merge(list blocks not None, Entries puts not None, Entries deletes not None, tuple spans, Py_ssize_t size):
     if not BLOCK_SIZE_MIN <= size <= BLOCK_SIZE_MAX:
         raise ValueError("the size of a block is out of range")
+    cdef Entries packed = merged_blocks(blocks, puts, deletes, spans, size)
+    return list(packed.pairs(0, packed.size))
+
+
+cdef Entries merged_blocks(list blocks, Entries puts, Entries deletes, tuple spans, Py_ssize_t size):
+    """Like `blocks_merge`, for a valid size. The result has the new blocks under their upper bounds."""
     cdef _BlockMerge merge = _BlockMerge(tuple(blocks), puts, deletes, spans, size)
     if merge.work >= MERGED_WITHOUT_GIL:
         with nogil:
             merge.run()
     else:
         merge.run()
-    return list(merge.packed.pairs(0, merge.packed.size))
+    return merge.packed
 
 
 @cython.final
@@ -125,7 +131,7 @@ cdef class _BlockMerge:
         self.put, self.put_stop = max(put, 0), min(put_stop, puts.size)
         self.delete, self.delete_stop = max(delete, 0), min(delete_stop, deletes.size)
         self.blocks, self.count, self.puts, self.deletes, self.size = blocks, len(blocks), puts, deletes, size
-        self.old, self.packed = Entries(), Entries()
+        self.old, self.packed = Entries.__new__(Entries), Entries.__new__(Entries)
         self.texts = <BlockText*>PyMem_RawMalloc((self.count + 1) * sizeof(BlockText))
         if self.texts == NULL:
             raise MemoryError
@@ -143,9 +149,12 @@ cdef class _BlockMerge:
 
     cdef int run(self) except -1 nogil:
         cdef BlockText low, high
-        cdef Py_ssize_t count, number
+        cdef Py_ssize_t count = 0, number
         low.data, low.size = <const unsigned char*>b"", 0
         high = low
+        for number in range(self.count):
+            count += self.texts[number].size
+        self.old.grow(2 * count)  # with their prefixes, the entries rarely need more
         blocks_unpack(self.texts, self.count, self.old, &low, &high)
         count = self.old.size + max(self.put_stop - self.put, 0)
         self.items = <BlockItem*>PyMem_RawMalloc((count + 1) * sizeof(BlockItem))
@@ -222,6 +231,7 @@ cdef Py_ssize_t items_merge(
     while at < old.size or put < put_stop:
         if put < put_stop and (at == old.size or text_order(item_at(puts, put).key, item_at(old, at).key) < 0):
             item = item_at(puts, put)
+            puts.hint_ahead(put)
             put += 1
             order = text_order(items[count - 1].key, item.key) if count else -1
             if order > 0:
@@ -325,6 +335,29 @@ cdef class BlockCursor:
 
     def key(self):
         return self.full_key() if self.current() else b""
+
+    def rows(self, Py_ssize_t most, Py_ssize_t size, Py_ssize_t key_max):
+        cdef list found = []
+        cdef unsigned char[BLOCK_KEY_MAX] key
+        cdef BlockText prefix, suffix, value
+        cdef Py_ssize_t length
+        while PyList_GET_SIZE(found) < most and size > 0 and self.current():
+            prefix, suffix = block_string(&self.block, PREFIX_STRING), block_string(&self.block, KEY_STRINGS + self.at)
+            value = block_string(&self.block, KEY_STRINGS + self.block.count + self.at)
+            length = prefix.size + suffix.size
+            if length < PREFIX or length >= key_max or length > BLOCK_KEY_MAX or value.size < 6 or value.data[4] != 0:
+                break
+            memcpy(key, prefix.data, prefix.size)
+            memcpy(key + prefix.size, suffix.data, suffix.size)
+            if get32(value.data) != crc32(crc32(0, key, length), value.data + 4, value.size - 4):
+                break
+            self.at += 1
+            size -= length + <Py_ssize_t>value.size
+            found.append(row_pair(
+                PyBytes_FromStringAndSize(<const char*>key + PREFIX, length - PREFIX),
+                PyBytes_FromStringAndSize(<const char*>value.data + 5, value.size - 5),
+            ))
+        return found
 
     def iternext(self):
         return self

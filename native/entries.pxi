@@ -5,6 +5,7 @@ cdef enum:
     FREED_WITHOUT_GIL = 4 << 20  # bytes; the system takes milliseconds to unmap that much
     SORT_ROUNDS = 4  # radix sorts by successive parts of the keys, after which a comparison sort does the rest
     INSERTED_MAX = 16  # entries that an insertion sort handles, such as the fields of a record
+    ENTRIES_AHEAD = 12  # prefetch distance: sorted entries are scattered over their data
 
 
 cdef struct Entry:
@@ -28,6 +29,7 @@ cdef class Entries:
     cdef Py_ssize_t room
     cdef size_t used
     cdef size_t space
+    cdef Py_ssize_t sorted_size  # `size` at the last sort; entries are only ever added
 
     def __dealloc__(self):
         if self.used >= FREED_WITHOUT_GIL:
@@ -59,8 +61,20 @@ cdef class Entries:
             self.put(key, b"")
 
     def sort(self):
+        if self.sorted_size == self.size:
+            return
         with nogil:
             sort_entries(self.entries, self.size, self.data)
+        self.sorted_size = self.size
+
+    cdef inline void hint_ahead(self, Py_ssize_t number) noexcept nogil:
+        """Prefetch an entry that a loop at `number` will soon read."""
+        cdef const Entry* entry
+        if number + ENTRIES_AHEAD < self.size:
+            entry = &self.entries[number + ENTRIES_AHEAD]
+            hint(self.data + entry.at)
+            hint(self.data + entry.at + (<size_t>entry.key + entry.value) // 2)
+            hint(self.data + entry.at + entry.key + entry.value)
 
     def after(self, bytes key not None):
         cdef Py_ssize_t low = 0, high = self.size, middle
@@ -78,7 +92,7 @@ cdef class Entries:
                 low = middle + 1
         return low
 
-    def reach(self, Py_ssize_t start, Py_ssize_t stop, Py_ssize_t size):
+    cpdef Py_ssize_t reach(self, Py_ssize_t start, Py_ssize_t stop, Py_ssize_t size) except -1:
         cdef Py_ssize_t number = max(start, 0)
         while number < min(stop, self.size) and size > 0:
             size -= <Py_ssize_t>self.entries[number].key + self.entries[number].value
@@ -121,6 +135,7 @@ cdef class Entries:
         cdef Fresh at
         for number in range(start, stop):
             entry = &other.entries[number]
+            other.hint_ahead(number)
             self.make(entry.key, entry.value, &at)
             memcpy(at.key, other.data + entry.at, <size_t>entry.key + entry.value)
         return 0
@@ -193,7 +208,7 @@ cdef void sort_entries(Entry* entries, Py_ssize_t size, unsigned char* data) noe
 
 cdef void sort_range(Entry* entries, Py_ssize_t size, int rounds) noexcept nogil:
     """Sort by the 8 bytes after the common prefix, and then each run of entries that share those bytes too."""
-    cdef Py_ssize_t number, first = 0
+    cdef Py_ssize_t number, ahead, first = 0
     cdef Entry* entry
     cdef size_t shared = shared_by_all(entries, size)
     cdef bint sorted = True
@@ -210,6 +225,9 @@ cdef void sort_range(Entry* entries, Py_ssize_t size, int rounds) noexcept nogil
         qsort(entries, <size_t>size, sizeof(Entry), by_entry)
         return
     for number in range(1, size + 1):
+        ahead = number + 2 * ENTRIES_AHEAD
+        if ahead < size and entries[ahead].head == entries[ahead - 1].head:
+            hint(<const unsigned char*>entries[ahead].at + shared)
         if number == size or entries[number].head != entries[first].head:
             if number - first > 1:
                 sort_range(entries + first, number - first, rounds - 1)

@@ -94,7 +94,7 @@ cdef class Writer:
     cdef Signal appended
     cdef dict named
     cdef list listeners
-    cdef Py_ssize_t dirty_max
+    cdef public Py_ssize_t dirty_max
     cdef Py_ssize_t value_max
     cdef Py_ssize_t batch_max
     cdef bint each

@@ -229,6 +229,36 @@ def layer_log(LayerState layer not None, list keys not None, list images not Non
             note_dots(layer, &end, keys[number], image, before[number])
 
 
+def layer_last(list images not None, dict last not None):
+    cdef Image row
+    cdef Walk walk
+    cdef Py_ssize_t number, count = PyList_GET_SIZE(images)
+    cdef uint64_t actor = 0, seq = 0  # the highest event of the actor seen last, which is not in `last` yet
+    cdef bytes image
+    for number in range(count):
+        if number + AHEAD < count:
+            hint_object(PyList_GET_ITEM(images, number + AHEAD))
+        image = images[number]
+        if image is None:
+            continue
+        parse_context(image, &row)
+        walk = walk_context(&row)
+        while step(&walk):
+            if walk.actor != actor:
+                raise_entry(last, actor, seq)
+                actor, seq = walk.actor, 0
+            seq = max(seq, walk.seq)
+    raise_entry(last, actor, seq)
+
+
+cdef int raise_entry(dict clock, uint64_t actor, uint64_t seq) except -1:
+    cdef uint64_t known = 0
+    seq_at(clock, actor, &known)
+    if seq > known:
+        clock[actor] = seq
+    return 0
+
+
 cdef struct LogEnd:
     # The actor's log that received the last entry.
     PyObject* log  # a dict that the layer holds, or NULL

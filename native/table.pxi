@@ -318,6 +318,7 @@ def entries_pack(Entries entries not None, Py_ssize_t start, Py_ssize_t stop):
     at = <unsigned char*>PyBytes_AS_STRING(packed)
     for number in range(start, stop):
         entry = &entries.entries[number]
+        entries.hint_ahead(number)
         at[0] = entry.key & 0xFF
         at[1] = entry.key >> 8
         set32(at + 2, entry.value)

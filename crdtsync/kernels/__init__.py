@@ -58,6 +58,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         fast_exit,
         write_batch,
     )
+    from crdtsync.kernels.pure.block_writer import blocks_write
     from crdtsync.kernels.pure.blocks import BlockCursor, block_head, blocks_merge
     from crdtsync.kernels.pure.bulk import (
         BulkRows,
@@ -92,7 +93,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.handles import Handles, Places, fast_handle, fast_set
     from crdtsync.kernels.pure.joins import row_conflict, row_join, row_repair, rows_join
     from crdtsync.kernels.pure.keys import keys_between, keys_named, keys_pack, keys_remap, keys_unpack, name_prefix
-    from crdtsync.kernels.pure.memtable import layer_find, layer_log, layer_put, layer_rows
+    from crdtsync.kernels.pure.memtable import layer_find, layer_last, layer_log, layer_put, layer_rows
     from crdtsync.kernels.pure.objects import ObjectCache, SetSize
     from crdtsync.kernels.pure.operations import (
         cell_add,
@@ -164,6 +165,7 @@ else:
         batch_registers,
         block_head,
         blocks_merge,
+        blocks_write,
         cell_add,
         cell_at,
         cell_reset,
@@ -190,6 +192,7 @@ else:
         latest_set,
         latests_set,
         layer_find,
+        layer_last,
         layer_log,
         layer_put,
         layer_rows,
@@ -307,6 +310,7 @@ __all__ = [
     "batch_registers",
     "block_head",
     "blocks_merge",
+    "blocks_write",
     "cell_add",
     "cell_at",
     "cell_carry",
@@ -337,6 +341,7 @@ __all__ = [
     "latest_set",
     "latests_set",
     "layer_find",
+    "layer_last",
     "layer_log",
     "layer_put",
     "layer_rows",

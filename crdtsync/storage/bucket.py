@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from itertools import islice
-from typing import Any
+from typing import Any, cast
 
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.datatypes import expiry, retirement
@@ -28,6 +28,8 @@ from crdtsync.kernels import (
     pairs_take,
     row_covered,
     row_log_dots,
+    rows_newer,
+    rows_size,
 )
 from crdtsync.rows.keys import SYSTEM
 from crdtsync.rows.packed import Row
@@ -141,19 +143,16 @@ class Bucket(BucketState):
         """Like `below`, for many rows. Does not cache them, because they are about to be overwritten."""
         frozen = {} if self.frozen is None else self.frozen.rows
         if not self.table_dirty:
-            return [frozen.get(key) for key in rowkeys]
+            return list(map(frozen.get, rowkeys))
         found: dict[bytes, bytes | None] = {}
-        unknown: list[bytes] = []
-        for key in self.objects.possible(self, rowkeys):
-            image = frozen.get(key, ABSENT)
-            if image is ABSENT:
-                image = self.cache.get(key, ABSENT)
-            if image is ABSENT:
-                unknown.append(key)
-            else:
-                found[key] = image
-        found.update(self._read_table(unknown))
-        return [found.get(key) for key in rowkeys]
+        unknown = self.objects.possible(self, rowkeys)
+        for layer in (frozen, *self.cache.generations):
+            if layer and (held := {key: layer[key] for key in unknown if key in layer}):
+                found.update(held)
+                unknown = [key for key in unknown if key not in held]
+        if unknown:
+            found.update(self._read_table(unknown))
+        return list(map(found.get, rowkeys)) if found else [None] * len(rowkeys)
 
     def fetch(self, rowkeys: list[bytes]) -> dict[bytes, bytes | None]:
         """Like `below`, for many rows that are in neither the memtables nor the cache.
@@ -379,24 +378,38 @@ class Bucket(BucketState):
     def small_delta(self, clock: Clock, most: int, bytes_max: int, among: Iterable[int] = ()) -> list[Row] | None:
         """Like `rows_beyond`, but return None unless `most` event log entries suffice. Raises RowDamaged.
 
-        Stops as soon as the rows exceed `bytes_max` bytes. `among` limits the search to the events of these actors. The
-        caller holds the lock.
+        Once the rows exceed `bytes_max` bytes, it reads no more of the table. `among` limits the search to the events
+        of these actors. The caller holds the lock.
         """
-        keys = list(islice(self._entries(clock, among), most + 1))
-        if len(keys) > most or None in keys:
+        behind = self._behind(clock, among)
+        recent: list[bytes] = []
+        for layer in filter(None, (self.active, self.frozen)):
+            for actor, known in behind:
+                recent += layer.some_beyond(actor, known, most + 1 - len(recent))
+        stored = list(islice(self._table_entries(behind), most + 1 - len(recent)))
+        if len(recent) + len(stored) > most or None in stored:
             return None
-        rows: list[Row] = []
-        size = 0
-        for key in dict.fromkeys(filter(None, keys)):
+        distinct = dict.fromkeys(recent)
+        rows = rows_newer(self._recent_rows(list(distinct)), clock)
+        size = rows_size(rows)
+        for key in dict.fromkeys(key for key in stored if key and key not in distinct):
+            if size > bytes_max:
+                break
             image = self.get(key)
             if image is None and not self._in_memtables(key):  # corrupt key: a full scan will detect it
                 return None
             if image is not None and is_beyond(image, clock):
                 rows.append((key, image))
                 size += len(key) + len(image)
-                if size > bytes_max:
-                    break
         return rows
+
+    def _recent_rows(self, rowkeys: list[bytes]) -> list[Row]:
+        """Return the rows of keys that are in the memtables, except for garbage-collected ones."""
+        active, older = self.active.rows, []
+        if self.frozen is not None:
+            older = layer_rows(self.frozen, [key for key in rowkeys if key not in active])
+            rowkeys = [key for key in rowkeys if key in active]
+        return cast("list[Row]", [row for row in older + layer_rows(self.active, rowkeys) if row[1] is not None])
 
     def _in_memtables(self, rowkey: bytes) -> bool:
         """Return whether a memtable has the row, which makes the table's copy stale."""
@@ -429,16 +442,23 @@ class Bucket(BucketState):
                 found[key] = None
                 yield key
 
-    def _entries(self, clock: Clock, among: Iterable[int] = ()) -> Iterator[bytes | None]:
+    def _entries(self, clock: Clock) -> Iterator[bytes | None]:
         """Yield the row key of each logged event beyond `clock`, or None for a corrupt entry.
 
         The memtables are bounded, but the table may hold far more entries, so it is read lazily.
         """
-        mine = self.clock
-        behind = [(actor, clock.get(actor, 0)) for actor in among or mine if mine[actor] > clock.get(actor, 0)]
+        behind = self._behind(clock)
         for layer in filter(None, (self.active, self.frozen)):
             for actor, known in behind:
                 yield from layer.beyond(actor, known)
+        yield from self._table_entries(behind)
+
+    def _behind(self, clock: Clock, among: Iterable[int] = ()) -> list[tuple[int, int]]:
+        """Return the entries of `clock` that are behind this bucket's, for all actors or those `among`."""
+        mine = self.clock
+        return [(actor, clock.get(actor, 0)) for actor in among or mine if mine[actor] > clock.get(actor, 0)]
+
+    def _table_entries(self, behind: list[tuple[int, int]]) -> Iterator[bytes | None]:
         for actor, known in behind:
             if self.table_clock.get(actor, 0) > known:
                 yield from self.table_beyond(self._snapshot(), actor, known)

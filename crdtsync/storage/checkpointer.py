@@ -34,6 +34,7 @@ from crdtsync.storage.wal.framing import Position
 from crdtsync.storage.wal.record_types import members_flat
 
 IDENTITY, POSITION, MEMBERS = b"identity", b"position", b"members"
+LARGE_SHARE = 0.25  # share of dirty_bytes_max from which a checkpoint may take turns with the writers
 TRIM_FROM = 32 << 20  # dirty bytes from which a checkpoint returns the buffers that it has outgrown to the system
 
 
@@ -161,11 +162,7 @@ class Checkpointer:
         with closing(core.table.snapshot()) as snapshot:
             deleted = [bucket for bucket in dropped if purge_dropped(bucket, snapshot, changes)]
             swept = self._frozen_deletions.write(snapshot, changes)
-        # Between steps, the event log may refer to a row that only the frozen memtable has. Readers look it up there
-        # by its key, but a long key can be read only from the row in the table.
-        if not any(tally.long_keys for _, tally in written):
-            self._defer(changes, trim=size >= TRIM_FROM)
-        self._commit(changes)
+        self._store(changes, size, long_keys=any(tally.long_keys for _, tally in written))
         with core.lock:
             self._release_memtables(written, requests, saved_actors)
             core.deletions.saved(self._frozen_deletions, swept)
@@ -178,6 +175,17 @@ class Checkpointer:
             log.warning("%s: old segments of the write-ahead log cannot be deleted: %s", core.node, error)
         core.counters["checkpoints"] += 1
         self.times.add(time.perf_counter() - began)
+
+    def _store(self, changes: Changes, size: int, long_keys: bool) -> None:
+        """Commit the changes from memtables of `size` bytes, in steps if that pays."""
+        core = self._core
+        changes.sort()
+        with core.turns.during_checkpoint(is_large=size >= LARGE_SHARE * core.config.dirty_bytes_max):
+            # Between steps, the event log may refer to a row that only the frozen memtable has. Readers look it up
+            # there by its key, but a long key can be read only from the row in the table.
+            if not long_keys:
+                self._defer(changes, trim=size >= TRIM_FROM)
+            self._commit(changes)
 
     def _defer(self, changes: Changes, trim: bool) -> None:
         """Move the scattered part of the changes into steps, if that pays. A checkpoint's memory use peaks here."""

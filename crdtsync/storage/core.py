@@ -27,6 +27,7 @@ from crdtsync.storage.idempotency_table import IdempotencyTable
 from crdtsync.storage.memtable import ROW_OVERHEAD
 from crdtsync.storage.table.kv import OrderedMap, Snapshot
 from crdtsync.storage.table.readers import OpenReaders
+from crdtsync.storage.turns import Turns
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.disk import Disk
 from crdtsync.storage.wal.log import WriteAheadLog
@@ -78,6 +79,7 @@ class Core:
         self.writer.load = values.load
         self.lock = self.writer.lock
         self.changed = threading.Condition(self.lock)  # notified when a sync or a checkpoint ends
+        self.turns = Turns(self.writer, self.changed)
         self.wal = WriteAheadLog(
             config, self.writer, self.changed, self.appended, self.numbered, self.errors, self.notify
         )

@@ -38,7 +38,7 @@ class IdempotentWrites:
             core.check_not_reentrant()
         with core.lock:
             answer = self._stored(name, request)
-            if answer is None and core.writer.dirty >= core.throttle_bytes:
+            if answer is None and core.writer.dirty >= core.writer.dirty_max:
                 self._writes.throttle()
                 answer = self._stored(name, request)  # throttling releases the lock
             if answer is None:

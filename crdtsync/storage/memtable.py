@@ -8,10 +8,20 @@ refer to memtables.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from sortedcontainers import SortedList
 
-from crdtsync.kernels import LayerState, ObjectCache, Sorter, keys_between, layer_log, layer_put, rows_digest
+from crdtsync.kernels import (
+    LayerState,
+    ObjectCache,
+    Sorter,
+    keys_between,
+    layer_last,
+    layer_log,
+    layer_put,
+    rows_digest,
+)
 
 AFTER_SYSTEM = b"\x01"  # the keys of system rows start with a NUL
 SYSTEM_ROWS = (b"", AFTER_SYSTEM)
@@ -28,7 +38,7 @@ ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond 
 class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
-    __slots__ = ("_ranges", "replaced")
+    __slots__ = ("_arrived_last", "_arrived_seen", "_ranges", "replaced")
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes | None] = {}
@@ -37,6 +47,8 @@ class Memtable(LayerState):
         self.pending: dict[bytes, bytes | None] | None = None
         self.log: dict[int, dict[int, bytes]] = {}  # event log, actor -> {seq: row key}; may hold superseded events
         self.arrived: list[Arrived] = []  # non-local rows that are not in the event log yet
+        self._arrived_last: dict[int, int] = {}  # covers the events in the first `_arrived_seen` items of `arrived`
+        self._arrived_seen = 0
         self.runs: list[Run] = []  # events of local batches that are not in the event log yet
         self.size = 0  # approximate bytes of the WAL records that produced the rows, of `origin` and of overhead
         self.replaced = 0  # bytes in `origin` that `Core.add_dirty` has yet to add to `size`
@@ -60,8 +72,26 @@ class Memtable(LayerState):
         self.runs.append((actor, first, keys))
 
     def beyond(self, actor: int, seq: int) -> Iterator[bytes]:
-        """Yield the row keys of an actor's events after `seq`, newest first, including superseded events."""
-        self._log_pending()
+        """Iterate over the row keys of an actor's events after `seq`, newest first, including superseded events."""
+        self._log_arrived(actor, seq)
+        self._log_runs()
+        return self._logged_beyond(actor, seq)
+
+    def some_beyond(self, actor: int, seq: int, most: int) -> list[bytes]:
+        """Return up to `most` of the keys of `beyond`, in any order, without logging the events of local batches."""
+        self._log_arrived(actor, seq)
+        if len(self.runs) > RUNS_SEARCHED:
+            self._log_runs()
+        found = list(islice(self._logged_beyond(actor, seq), most))
+        for writer, first, keys in reversed(self.runs):
+            if writer == actor:
+                if first + len(keys) <= seq + 1 or len(found) == most:
+                    break
+                start = max(seq + 1 - first, 0)
+                found += keys[start : start + most - len(found)]
+        return found
+
+    def _logged_beyond(self, actor: int, seq: int) -> Iterator[bytes]:
         log = self.log.get(actor)
         if log is None:
             return
@@ -78,8 +108,9 @@ class Memtable(LayerState):
 
         It is meant for a short range. Unlike `beyond`, it spends nothing on the events of large batches outside it.
         """
-        if self.arrived or len(self.runs) > RUNS_SEARCHED:
-            self._log_pending()
+        self._log_arrived(actor, after)
+        if len(self.runs) > RUNS_SEARCHED:
+            self._log_runs()
         found = self.logged_between(actor, after, until)
         for writer, first, keys in self.runs:
             if writer == actor and first <= until and first + len(keys) > after + 1:
@@ -87,13 +118,26 @@ class Memtable(LayerState):
                 found.update(enumerate(keys[start - first : until + 1 - first], start))
         return found
 
-    def _log_pending(self) -> None:
-        """Add the events in `arrived` and `runs` to the event log."""
+    def _log_arrived(self, actor: int, seq: int) -> None:
+        """Add the events in `arrived` to the event log, unless none of them is one of `actor` after `seq`.
+
+        A node that pushes its own writes thus spends little on the rows that it receives.
+        """
+        for _, images, _ in self.arrived[self._arrived_seen :]:
+            layer_last(images, self._arrived_last)
+        if self._arrived_last.get(actor, 0) <= seq:
+            self._arrived_seen = len(self.arrived)
+            return
+        self._arrived_seen = 0
         while self.arrived:
             last = self.arrived[-1]
             layer_log(self, *last)
             if self.arrived and self.arrived[-1] is last:  # else a signal handler has re-entered this method
                 del self.arrived[-1]
+        self._arrived_last = {}
+
+    def _log_runs(self) -> None:
+        """Add the events in `runs` to the event log."""
         for run in self.runs:
             self._note(*run)
         self.runs.clear()

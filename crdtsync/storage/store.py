@@ -122,7 +122,7 @@ class Store:
             core = Core(config, disk, table, random or SystemRandom(), now_ms or wall_ms)
             core.counters.update(counters)
             if isinstance(table, LmdbMap):
-                table.counters = core.counters
+                table.counters, table.turns = core.counters, core.turns
             return cls(core, directory, table if isinstance(table, LmdbMap) else None)
         except BaseException:
             if table is not None:

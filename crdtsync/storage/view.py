@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from itertools import islice
 from operator import itemgetter
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import RowDamaged
@@ -55,13 +55,14 @@ class View:
 
     def rows_beyond(self, clock: Clock) -> Iterator[list[Row]]:
         """Yield slices of the distinct rows with a maximal event beyond `clock`, unordered. Raises RowDamaged."""
-        for rows in chain(self._memtable_rows(), self._table_rows(clock)):
+        yield from self._memtable_rows(clock)
+        for rows in self._table_rows(clock):
             yield rows_newer(rows, clock) if clock else rows
 
     def sorted_rows(self) -> Iterator[list[Row]]:
         """Yield all rows in key order, in slices that may be empty. Raises RowDamaged."""
         unsorted: list[Row] = []
-        for rows in self._memtable_rows():
+        for rows in self._memtable_rows({}):
             unsorted += rows
             yield []
         sorting = sort_in_slices(unsorted)
@@ -86,12 +87,17 @@ class View:
             at = stop
         yield from in_slices(recent[at:])
 
-    def _memtable_rows(self) -> Iterator[list[Row]]:
+    def _memtable_rows(self, clock: Clock) -> Iterator[list[Row]]:
+        """Yield slices of the memtables' rows beyond `clock`.
+
+        The newest keys come first for a peer that has some rows, so that a delta that is too large shows that early.
+        """
         active = self._active
-        for items in in_slices(active.items()):
-            yield [(key, image) for key, image in items if image is not None]
-        for items in in_slices(self._frozen.items()):
-            yield [(key, image) for key, image in items if image is not None and key not in active]
+        for layer in (active, self._frozen):
+            for items in in_slices(reversed(layer.items()) if clock else layer.items()):
+                rows = cast("list[Row]", [item for item in items if item[1] is not None])
+                rows = rows_newer(rows, clock) if clock else rows
+                yield rows if layer is active else [row for row in rows if row[0] not in active]
 
     def _table_rows(self, clock: Clock) -> Iterator[list[Row]]:
         """Yield the table rows that the event log refers to and that no memtable shadows.

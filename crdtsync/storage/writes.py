@@ -39,7 +39,7 @@ class LocalWrites:
         if wait:
             core.check_not_reentrant()
         with core.lock:
-            if core.writer.dirty >= core.throttle_bytes:
+            if core.writer.dirty >= core.writer.dirty_max:
                 self.throttle()
             bucket = core.named.get(name)
             new_bucket = bucket is None
@@ -114,10 +114,16 @@ class LocalWrites:
     def throttle(self) -> None:
         """Delay the writer in proportion to the dirty bytes while a checkpoint runs; block it at `dirty_bytes_max`.
 
-        This gives many short delays instead of one long stall, and the checkpoint gets the processor meanwhile.
+        This gives many short delays instead of one long stall, and the checkpoint gets the processor meanwhile. The
+        writer also waits here during a checkpoint's turn.
         """
         core = self._core
         limit, start = core.config.dirty_bytes_max, core.throttle_bytes
+        core.turns.wait()
+        core.wal.check_usable()
+        if core.dirty < start:
+            return
+        core.turns.throttled = True
         if core.dirty >= limit:
             self._wait_for_room()
         elif self._checkpointer.running:

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from crdtsync.kernels import encode_row
 from crdtsync.kernels.pure.blocks import Block
 from tests.laws import implementations
 
@@ -25,23 +26,28 @@ SOME = [(b"key %02d" % number, b"value %d" % number) for number in range(0, 80, 
 
 
 def kernel(implementation: str, name: str) -> Any:
-    module = "entries" if name == "Entries" else "blocks"
+    module = {"Entries": "entries", "blocks_write": "block_writer"}.get(name, "blocks")
     path = "crdtsync._native" if implementation == "native" else f"crdtsync.kernels.pure.{module}"
     return getattr(importlib.import_module(path), name)
 
 
-def merge(implementation: str, blocks: Pairs, puts: Pairs, deletes: list[bytes], size: int = SIZE) -> Pairs:
+def sorted_changes(implementation: str, puts: Pairs, deletes: list[bytes]) -> tuple[Any, Any]:
     new, gone = kernel(implementation, "Entries")(), kernel(implementation, "Entries")()
     new.add(puts)
     gone.add_keys(deletes)
     new.sort()
     gone.sort()
+    return new, gone
+
+
+def merge(implementation: str, blocks: Pairs, puts: Pairs, deletes: list[bytes], size: int = SIZE) -> Pairs:
+    new, gone = sorted_changes(implementation, puts, deletes)
     old, spans = [block for _, block in blocks], (0, len(puts), 0, len(deletes))
     return list(kernel(implementation, "blocks_merge")(old, new, gone, spans, size))
 
 
 class ListCursor:
-    """What a BlockCursor needs of py-lmdb's cursor."""
+    """What the kernels need of py-lmdb's cursor."""
 
     def __init__(self, blocks: Pairs) -> None:
         self.blocks, self.at = [(high or LAST, block) for high, block in blocks], 0
@@ -59,6 +65,25 @@ class ListCursor:
 
     def value(self) -> memoryview:
         return memoryview(self.blocks[self.at][1])
+
+    def item(self) -> tuple[bytes, bytes]:
+        return self.blocks[self.at]
+
+    def set_key(self, key: bytes) -> bool:
+        return self.set_range(key) and self.blocks[self.at][0] == key
+
+    def put(self, key: bytes, value: bytes) -> None:
+        replaced = self.set_key(key)
+        self.blocks[self.at : self.at + replaced] = [(key, value)]
+
+
+def write(
+    implementation: str, blocks: Pairs, puts: Pairs, deletes: list[bytes], most: int = 64
+) -> tuple[Pairs, list[bytes]]:
+    """Return the blocks after `blocks_write`, by their LMDB keys, and the keys that it put."""
+    cursor, changes = ListCursor(blocks), sorted_changes(implementation, puts, deletes)
+    written, stale = kernel(implementation, "blocks_write")(cursor, *changes, (SIZE, most, 4 * SIZE, most), bytes)
+    return [pair for pair in cursor.blocks if pair[0] not in stale], written
 
 
 def cursor_of(implementation: str, blocks: Pairs, closed: tuple[bytearray, bytearray] | None = None) -> Any:
@@ -162,3 +187,35 @@ def test_a_cursor_does_not_read_its_block_after_a_close(implementation: str, fla
     for read in (cursor.key, cursor.__next__, lambda: cursor.get(SOME[0][0])):
         with pytest.raises(LookupError, match="closed"):
             read()
+
+
+@given(PAIRS, PAIRS, st.lists(KEYS), st.sampled_from([1, 3, 64]))
+def test_both_writers_put_the_same_blocks(first: Pairs, second: Pairs, deletes: list[bytes], most: int) -> None:
+    model = {key: value for key, value in first if key not in deletes} | dict(second)
+    results = [write(each, write(each, [], first, [], most)[0], second, deletes, most) for each in implementations()]
+    blocks, written = results[0]
+    assert results[0] == results[-1] and len(set(written)) == len(written)
+    assert read_all("pure", blocks) == sorted(model.items())
+
+
+@pytest.mark.parametrize("implementation", implementations())
+def test_a_writer_refuses_a_missing_or_corrupt_block(implementation: str) -> None:
+    blocks, _ = write(implementation, [], SOME, [])
+    corrupt = [(key, b"\xff\xff" + block[2:]) for key, block in blocks]
+    for damaged, problem in ((blocks[1:], "out of place"), (blocks[:-1], "out of place"), (corrupt, "checksum")):
+        with pytest.raises(ValueError, match=problem):
+            write(implementation, damaged, [(b"key 01", b"new"), (b"key 79", b"new")], [])
+
+
+@pytest.mark.parametrize("implementation", implementations())
+def test_rows_are_decoded_up_to_a_limit_a_long_key_or_a_corrupt_row(implementation: str) -> None:
+    rows = [(b"row %02d" % number + b"x" * 40 * (number == 20), b"image %02d" % number) for number in range(40)]
+    pairs = [(b"\0\0\0\1" + key, encode_row(b"\0\0\0\1" + key, key, image)) for key, image in rows]
+    pairs[30] = pairs[30][0], pairs[30][1][:-1] + b"?"
+    cursor = cursor_of(implementation, merge(implementation, [], pairs, []))
+    cursor.set_range(b"")
+    assert cursor.rows(3, 1000, 50) == rows[:3] and cursor.rows(99, 24, 50) == rows[3:5]
+    assert cursor.rows(99, 1000, 50) == rows[5:20] and cursor.key() == pairs[20][0]
+    assert cursor.rows(99, 1000, 51) == rows[20:30] and cursor.key() == pairs[30][0]
+    cursor.set_range(pairs[31][0], pairs[38][0])
+    assert cursor.rows(99, 1000, 50) == rows[31:38] and cursor.key() == b""

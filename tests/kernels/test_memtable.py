@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from crdtsync.kernels.pure.keys import keys_between
-from crdtsync.kernels.pure.memtable import layer_find, layer_log, layer_put, layer_rows
+from crdtsync.kernels.pure.memtable import layer_find, layer_last, layer_log, layer_put, layer_rows
 from crdtsync.kernels.pure.state import LayerState
 from crdtsync.storage import memtable
 from tests.kernels.golden import IDS, images
@@ -137,3 +137,14 @@ def test_a_narrow_range_of_a_growing_memtable_is_listed_without_sorting_it() -> 
     add_and_list(narrow)
     add_and_list([(b"a", b"z"), *narrow])
     assert layer._sorted == len(layer.rows)
+
+
+@pytest.mark.parametrize("which", implementations())
+def test_last_events_cover_the_rows_and_no_more(which: str) -> None:
+    rng, k, kernel = random.Random(3), load("pure"), layer_last if which == "pure" else load(which).layer_last
+    shapes = [*images(k).values(), None]
+    for _ in range(50):
+        rows, last = rng.sample(shapes, rng.randrange(5)), {1: 3}
+        dots = [(1, 3), *(dot for image in rows if image is not None for dot in k.row_context(image))]
+        kernel(rows, last)
+        assert last == dict(sorted(dots))

@@ -20,6 +20,7 @@ from itertools import accumulate, pairwise
 from typing import Any
 
 from crdtsync.kernels.pure.entries import Entries
+from crdtsync.kernels.pure.table import table_read
 
 HEAD = struct.Struct("<IH")  # crc, number of entries
 FIXED = HEAD.size + 3 * 2  # bytes of a block besides its strings and the offsets of its entries
@@ -164,6 +165,19 @@ class BlockCursor:
         """Return the current key, or b"" at the end."""
         pair = self._current()
         return b"" if pair is None else pair[0]
+
+    def rows(self, most: int, size: int, key_max: int) -> list[Pair]:
+        """Move over up to `most` entries, stopping once they total `size` bytes, and return them decoded as rows.
+
+        Like `table_read`, it stops at an entry that is corrupt, or whose key has `key_max` bytes or more.
+        """
+        rows: list[Pair] = []
+        while len(rows) < most and size > 0 and (pair := self._current()) is not None:
+            if not table_read([pair], min(key_max, KEY_MAX + 1), rows):
+                break
+            self._at += 1
+            size -= len(pair[0]) + len(pair[1])
+        return rows
 
     def iternext(self) -> BlockCursor:
         """Return an iterator over the pairs from the current one on, which is the cursor itself."""

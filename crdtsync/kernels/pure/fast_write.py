@@ -85,6 +85,7 @@ class Writer:
         self.tail: WalTail | None = None
         self.own = -1  # this incarnation's actor index; -1 before its first write
         self.dirty = 0  # approximate bytes waiting for a checkpoint
+        self.dirty_max = dirty_max  # from this many on, writes take the slow path, which delays them
         self.syncing = False  # the WAL is being synced, outside the lock
         self.lock: Any = threading.RLock()
 

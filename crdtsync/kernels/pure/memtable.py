@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.kernels.pure.objects import ObjectCache, size_change
-from crdtsync.kernels.pure.rows import row_log_dots
+from crdtsync.kernels.pure.rows import row_context, row_log_dots
 from crdtsync.kernels.pure.state import LayerState
 from crdtsync.kernels.pure.table import NO_DOTS
 
@@ -60,6 +60,13 @@ def layer_put(
         if size is not None:
             size.live = live
     return replaced
+
+
+def layer_last(images: Images, last: dict[int, int]) -> None:
+    """Raise the version vector `last` until it covers every event in the rows."""
+    for image in images:
+        for actor, seq in NO_DOTS if image is None else row_context(image):
+            last[actor] = max(seq, last.get(actor, 0))
 
 
 def layer_log(layer: LayerState, keys: list[bytes], images: Images, before: Images) -> None:

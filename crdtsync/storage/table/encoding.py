@@ -188,24 +188,36 @@ def seeker(snapshot: Snapshot, database: str) -> Callable[[bytes], Iterator[tupl
 def read_rows(
     snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, wanted: int = DECODE_BATCH
 ) -> Iterator[Row]:
-    """Yield the rows with start <= row key < stop in key order. Corrupt rows are reported to `damage` and omitted.
+    """Iterate over the rows with start <= row key < stop in key order. Corrupt ones go to `damage` instead.
 
     Keys of up to 490 bytes are already in order in the table. Longer ones are read in groups that share their first 491
     bytes, and sorted here. `wanted` limits the read-ahead for callers that need only a few rows.
     """
+    return chain.from_iterable(_read_pages(snapshot, bucket, start, stop, damage, min(wanted, DECODE_BATCH)))
+
+
+def _read_pages(
+    snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, most: int
+) -> Iterator[Iterable[Row]]:
+    """Implement `read_rows`, without a Python frame for each row."""
     head = NUMBER.pack(bucket)
-    first = head + start[:STEM]
+    first: bytes | None = head + start[:STEM]
     last = NUMBER.pack(bucket + 1) if stop is None else head + stop if len(stop) < STEM else after(head + stop[:STEM])
+    plain_rows = getattr(snapshot, "plain_rows", None)  # only LMDB's snapshots have it
+    if plain_rows is not None:
+        first = yield from plain_rows(first, last, most)
+    if first is None:
+        return
     pairs = snapshot.range(ROWS, first, last)
-    while some := pairs_take(pairs, min(wanted, DECODE_BATCH), READ_BYTES_MAX)[0]:
+    while some := pairs_take(pairs, most, READ_BYTES_MAX)[0]:
         rows: list[Row] = []
         done = table_read(some, PREFIX + STEM, rows)
-        yield from rows
+        yield rows
         for number in range(done, len(some)):
             if len(some[number][0]) >= PREFIX + STEM:
-                yield from _read_long(chain(some[number:], pairs), start, stop, damage)
+                yield _read_long(chain(some[number:], pairs), start, stop, damage)
                 return
-            yield from _decoded(some[number : number + 1], damage)
+            yield _decoded(some[number : number + 1], damage)
 
 
 def _read_long(pairs: Iterator[tuple[bytes, bytes]], start: bytes, stop: bytes | None, damage: Damage) -> Iterator[Row]:

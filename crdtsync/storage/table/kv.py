@@ -41,6 +41,11 @@ class Changes:
         self.deletes.clear()
         self.puts.clear()
 
+    def sort(self) -> None:
+        """Sort the puts and deletes of each database. That is done only once, and without the GIL."""
+        for entries in (*self.deletes.values(), *self.puts.values()):
+            entries.sort()
+
     def entries(self) -> int:
         """Return the total number of puts and deletes."""
         return sum(map(len, self.puts.values())) + sum(map(len, self.deletes.values()))

@@ -11,7 +11,7 @@ import os
 import resource
 import threading
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
@@ -22,10 +22,12 @@ import lmdb
 from crdtsync.errors import DiskFull, StoreDamaged, TableFailed
 from crdtsync.kernels import BlockCursor, Entries
 from crdtsync.portable import sync_directory
+from crdtsync.rows.packed import Row
 from crdtsync.storage.integrity.clean_shutdown import distrust
 from crdtsync.storage.table import migration
-from crdtsync.storage.table.blocks import PACKED, BadBlock, BlockWriter, Corrections, block_problem, block_size
-from crdtsync.storage.table.kv import Changes, Paging, Snapshot
+from crdtsync.storage.table.blocks import PACKED, BadBlock, Corrections, block_problem, block_size, write_blocks
+from crdtsync.storage.table.encoding import PREFIX, ROWS, STEM
+from crdtsync.storage.table.kv import READ_BYTES_MAX, Changes, Paging, Snapshot
 from crdtsync.storage.table.lmdb_file import (
     SALVAGE_HINT,
     SYSTEM_HINTS,
@@ -35,6 +37,7 @@ from crdtsync.storage.table.lmdb_file import (
     system_fault,
     unreadable,
 )
+from crdtsync.storage.turns import Turns
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
@@ -84,6 +87,7 @@ class LmdbMap:
         # Called before a commit with each LMDB database and the keys that it will put or delete there. It may raise.
         self.on_write: Callable[[str, Iterable[bytes]], None] | None = None
         self.counters: Counter[str] = Counter()  # the store replaces it with its own
+        self.turns: Turns | None = None  # the store's; its writers run while a commit waits for the disk
         self.corrections = {name: Corrections(self.path, self._count_correction) for name in PACKED}
         self._open_env()
         try:
@@ -248,7 +252,7 @@ class LmdbMap:
                 gone.sort()
                 if name in PACKED:
                     correct = self.corrections[name].correct
-                    keys: Iterable[bytes] = BlockWriter(txn, handle, size, entries, gone, correct).write()
+                    keys: Iterable[bytes] = write_blocks(txn, handle, size, entries, gone, correct)
                 else:
                     keys = chain(gone, entries)
                     deque(map(txn.delete, gone, repeat(b""), repeat(handle)), maxlen=0)
@@ -259,6 +263,10 @@ class LmdbMap:
                 keys = self.corrections[name].rewrite(txn, self._databases.get(stored))
                 if keys and self.on_write is not None:
                     self.on_write(stored, keys)
+            if self.turns is not None:
+                self.turns.give()
+        if self.turns is not None:
+            self.turns.take()
 
     def find_flipped_bits(self, name: str) -> None:
         """Read all blocks of a database, so that the next commit rewrites those with a flipped bit."""
@@ -432,6 +440,22 @@ class LmdbSnapshot:
                         if stop is not None and pair[0] >= stop:
                             return
                         yield pair
+        except lmdb.Error as error:
+            raise unreadable(self._owner.path, error) from error
+
+    def plain_rows(self, start: bytes, stop: bytes | None, most: int) -> Generator[list[Row], None, bytes | None]:
+        """Yield the rows with start <= physical key < stop, decoded straight from their blocks, in lists of `most`.
+
+        It ends before a long key or a corrupt row, and returns the key at which `range` has to continue, if any.
+        """
+        try:
+            blocks = None if ROWS in self._databases else self._blocks(ROWS)
+            if blocks is None:
+                return start
+            blocks.set_range(start, stop)
+            while rows := blocks.rows(most, READ_BYTES_MAX, PREFIX + STEM):
+                yield rows
+            return blocks.key() or None
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
 

@@ -13,7 +13,7 @@ from typing import Any
 import lmdb
 
 from crdtsync.kernels import BlockCursor, Entries, pairs_take
-from crdtsync.storage.table.blocks import BadBlock, BlockWriter, block_size
+from crdtsync.storage.table.blocks import BadBlock, block_size, write_blocks
 
 STEP_ENTRIES, STEP_BYTES = 100_000, 8 << 20  # a commit ends with the entry that reaches either
 
@@ -30,7 +30,7 @@ def move_some(env: lmdb.Environment, unpacked: Any, packed: Any) -> bool:
             raise BadBlock("its keys are out of order")
         entries = Entries()
         entries.add(pairs)
-        BlockWriter(txn, packed, size, entries, Entries()).write()
+        write_blocks(txn, packed, size, entries, Entries())
         if not more:
             txn.drop(unpacked, delete=True)
         elif not all(map(txn.delete, keys, repeat(b""), repeat(unpacked))):

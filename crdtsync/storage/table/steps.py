@@ -40,9 +40,7 @@ def defer(table: OrderedMap, changes: Changes) -> bool:
         return False
     limit = min(max(table.used() // STEPS, paging.step_min), paging.step_max)
     databases = sorted({*changes.deletes, *changes.puts} - {META})
-    for database in databases:
-        changes.deletes[database].sort()
-        changes.puts[database].sort()
+    changes.sort()
     with closing(table.snapshot()) as snapshot:
         spans = [span for database in databases for span in _spans(snapshot, changes, database, paging)]
     if sum(span.copied for span in spans) <= 2 * limit:
@@ -83,8 +81,9 @@ def _spans(snapshot: Snapshot, changes: Changes, database: str, paging: Paging) 
         stops = [entries.after(last) for entries in both]
         deletes, puts = map(range, starts, stops)
         copied = _copied_per_change(snapshot, database, both, starts, last, paging) * (len(deletes) + len(puts))
-        size = sum(map(_size, both, (deletes, puts)))
-        yield Span(database, deletes, puts, copied if copied >= WORTHWHILE * size else 0)
+        if copied and copied < WORTHWHILE * sum(map(_size, both, (deletes, puts))):
+            copied = 0
+        yield Span(database, deletes, puts, copied)
         starts = stops
 
 

@@ -1,0 +1,132 @@
+"""Applies one commit's changes to an LMDB database of blocks. See blocks.py for the blocks themselves.
+
+A block's LMDB key is its upper bound, so the first LMDB key at or after a key leads to the block that holds it.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+from typing import Any
+
+from crdtsync.kernels.pure.blocks import KEY_MAX, MISPLACED, Pair, block_head, blocks_merge
+from crdtsync.kernels.pure.entries import Entries
+
+LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper bound
+Correct = Callable[[bytes], bytes]  # returns what to read instead of a corrupt block
+
+
+def blocks_write(
+    cursor: Any, puts: Entries, deletes: Entries, limits: tuple[int, int, int, int], correct: Correct
+) -> tuple[list[bytes], list[bytes]]:
+    """Apply sorted changes through py-lmdb's cursor. Return the LMDB keys that were put, and those to be deleted.
+
+    Adjacent blocks are repacked together, so they stay full. Each LMDB key is put once: py-lmdb's verifier rejects a
+    value that shrank within a transaction.
+
+    `limits` has the size that blocks are filled to, and then the most puts, bytes of puts and adjacent blocks that are
+    merged at once. Raises ValueError for a corrupt block, and what the cursor raises.
+    """
+    return _BlockWriter(cursor, puts, deletes, limits, correct).write()
+
+
+def verified(block: bytes, correct: Correct) -> tuple[bytes, bytes, bytes]:
+    """Return a block's bounds and the block, which is corrected if necessary. Raises ValueError."""
+    try:
+        low, high, _ = block_head(block)
+    except ValueError:
+        block = correct(block)
+        low, high, _ = block_head(block)
+    return low, high, block
+
+
+class _BlockWriter:
+    """One call of `blocks_write`."""
+
+    def __init__(
+        self, cursor: Any, puts: Entries, deletes: Entries, limits: tuple[int, int, int, int], correct: Correct
+    ) -> None:
+        self._cursor, self._puts, self._deletes, self._correct = cursor, puts, deletes, correct
+        self._size, self._slice_puts, self._slice_bytes, self._run_blocks = limits
+        self._put = self._delete = 0  # how many of each have been applied
+        self._held: list[Pair] = []  # adjacent blocks that have yet to be stored, with their upper bounds
+        self._stale: set[bytes] = set()  # LMDB keys that were read and have not been put again
+        self._written: list[bytes] = []
+
+    def write(self) -> tuple[list[bytes], list[bytes]]:
+        puts, deletes, held = self._puts, self._deletes, self._held
+        key = _least(puts.key(0), deletes.key(0))
+        while key is not None:
+            low, high, block = self._find(key)
+            if held and low != held[-1][0]:
+                self._finish_run()
+            elif len(held) >= self._run_blocks or (held and len(block) > self._size):
+                self._apply()
+                self._store(len(held) - 1)
+            held.append((high, block))
+            self._stale.add(high or LAST)
+            key = _least(puts.key(puts.after(high)), deletes.key(deletes.after(high))) if high else None
+        if held:
+            self._finish_run()
+        return self._written, sorted(self._stale)
+
+    def _find(self, key: bytes) -> tuple[bytes, bytes, bytes]:
+        """Return the bounds of the block that a key belongs to, and the block."""
+        if self._cursor.set_range(key[:KEY_MAX]):
+            found = self._read()
+            if found[0] < key and (not found[1] or key <= found[1]):
+                return found
+        elif not self._cursor.first():  # a new database
+            return b"", b"", blocks_merge([], self._puts, self._deletes, (0, 0, 0, 0), self._size)[0][1]
+        raise ValueError(MISPLACED)
+
+    def _read(self) -> tuple[bytes, bytes, bytes]:
+        key, block = map(bytes, self._cursor.item())
+        low, high, block = verified(block, self._correct)
+        if key != (high or LAST):
+            raise ValueError(MISPLACED)
+        return low, high, block
+
+    def _apply(self) -> None:
+        """Apply all changes that belong to the held blocks. At least the last block stays held."""
+        puts, deletes, held = self._puts, self._deletes, self._held
+        high = held[-1][0]
+        put_stop, delete_stop = (puts.after(high), deletes.after(high)) if high else (len(puts), len(deletes))
+        most, size = self._slice_puts, self._slice_bytes
+        while (stop := puts.reach(self._put, min(self._put + most, put_stop), size)) < put_stop:
+            last = puts.key(stop - 1) or b""
+            self._merge(stop, deletes.after(last))
+            self._store(bisect_left(held, (last,), hi=len(held) - 1))
+        self._merge(put_stop, delete_stop)
+
+    def _merge(self, put_stop: int, delete_stop: int) -> None:
+        blocks, spans = [block for _, block in self._held], (self._put, put_stop, self._delete, delete_stop)
+        self._held[:] = blocks_merge(blocks, self._puts, self._deletes, spans, self._size)
+        self._put, self._delete = put_stop, delete_stop
+
+    def _finish_run(self) -> None:
+        """Change and store the held blocks. A last one that is empty, or fits into the next, is merged with that."""
+        self._apply()
+        bound, last = self._held[-1]
+        if bound and len(last) < self._size // 2:
+            if not (self._cursor.set_key(bound) and self._cursor.next()):
+                raise ValueError(MISPLACED)
+            _, high, block = self._read()
+            if len(last) + len(block) <= self._size or not block_head(last)[2]:
+                self._store(len(self._held) - 1)
+                self._held.append((high, block))
+                self._merge(self._put, self._delete)
+        self._store(len(self._held))
+
+    def _store(self, count: int) -> None:
+        """Put the first `count` held blocks."""
+        for high, block in self._held[:count]:
+            key = high or LAST
+            self._cursor.put(key, block)
+            self._written.append(key)
+            self._stale.discard(key)
+        del self._held[:count]
+
+
+def _least(one: bytes | None, other: bytes | None) -> bytes | None:
+    return other if one is None or (other is not None and other < one) else one

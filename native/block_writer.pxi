@@ -1,0 +1,165 @@
+# Applying a commit's changes to a database of blocks. Contract: crdtsync/kernels/pure/block_writer.py.
+
+cdef bytes BLOCK_LAST = b"\xff" * BLOCK_KEY_MAX  # the LMDB key of the block that has no upper bound
+
+
+def blocks_write(cursor, Entries puts not None, Entries deletes not None, tuple limits not None, correct):
+    return _BlockWriter(cursor, puts, deletes, limits, correct).write()
+
+
+@cython.final
+@cython.internal
+cdef class _BlockWriter:
+    # One call of `blocks_write`.
+    cdef object cursor, correct
+    cdef Entries puts, deletes
+    cdef Py_ssize_t size, slice_puts, slice_bytes, run_blocks
+    cdef Py_ssize_t put, delete  # how many of each have been applied
+    cdef list highs, held  # adjacent blocks that have yet to be stored, and their upper bounds
+    cdef set stale  # LMDB keys that were read and have not been put again
+    cdef list written
+    cdef bytes low, high, block  # the block that was read last
+
+    def __cinit__(self, cursor, Entries puts, Entries deletes, tuple limits, correct):
+        self.cursor, self.puts, self.deletes, self.correct = cursor, puts, deletes, correct
+        self.size, self.slice_puts, self.slice_bytes, self.run_blocks = limits
+        if not BLOCK_SIZE_MIN <= self.size <= BLOCK_SIZE_MAX:
+            raise ValueError("the size of a block is out of range")
+        self.highs, self.held, self.stale, self.written = [], [], set(), []
+
+    cdef tuple write(self):
+        cdef Py_ssize_t put = 0, delete = 0
+        cdef bytes low, high, block
+        while put < self.puts.size or delete < self.deletes.size:
+            self.find(self.least(put, delete))
+            low, high, block = self.low, self.high, self.block
+            if self.held and low != self.last_high():
+                self.finish_run()
+            elif len(self.held) >= self.run_blocks or (self.held and len(block) > self.size):
+                self.apply()
+                self.store(len(self.held) - 1)
+            self.highs.append(high)
+            self.held.append(block)
+            self.stale.add(high or BLOCK_LAST)
+            put, delete = entries_past(self.puts, put, high), entries_past(self.deletes, delete, high)
+            PyErr_CheckSignals()
+        if self.held:
+            self.finish_run()
+        return self.written, sorted(self.stale)
+
+    cdef inline bytes last_high(self):
+        return self.highs[len(self.highs) - 1]
+
+    cdef bytes least(self, Py_ssize_t put, Py_ssize_t delete):
+        """Return the lower key of a put and a delete, of which at least one exists."""
+        if delete >= self.deletes.size or (
+            put < self.puts.size and text_order(item_at(self.puts, put).key, item_at(self.deletes, delete).key) <= 0
+        ):
+            return block_bytes(item_at(self.puts, put).key)
+        return block_bytes(item_at(self.deletes, delete).key)
+
+    cdef int find(self, bytes key) except -1:
+        """Read the block that a key belongs to."""
+        if self.cursor.set_range(key if PyBytes_GET_SIZE(key) <= BLOCK_KEY_MAX else key[:BLOCK_KEY_MAX]):
+            self.read()
+            if compare_keys(self.low, key) < 0 and (not self.high or compare_keys(key, self.high) <= 0):
+                return 0
+        elif not self.cursor.first():  # a new database
+            self.low = self.high = b""
+            self.block = blocks_merge([], self.puts, self.deletes, (0, 0, 0, 0), self.size)[0][1]
+            return 0
+        raise ValueError(BLOCK_MISPLACED)
+
+    cdef int read(self) except -1:
+        cdef Block opened
+        key, value = self.cursor.item()
+        cdef bytes block = bytes(value)
+        if not block_open(&opened, text_of(block), PyBytes_GET_SIZE(block)):
+            block = bytes(self.correct(block))
+            if not block_open(&opened, text_of(block), PyBytes_GET_SIZE(block)):
+                raise ValueError(BLOCK_MALFORMED)
+        self.low = block_bytes(block_string(&opened, LOW_STRING))
+        self.high = block_bytes(block_string(&opened, HIGH_STRING))
+        self.block = block
+        if bytes(key) != (self.high or BLOCK_LAST):
+            raise ValueError(BLOCK_MISPLACED)
+        return 0
+
+    cdef int apply(self) except -1:
+        """Apply all changes that belong to the held blocks. At least the last block stays held."""
+        cdef bytes high = self.last_high(), last
+        cdef Py_ssize_t put_stop = entries_past(self.puts, self.put, high), stop, done
+        cdef Py_ssize_t delete_stop = entries_past(self.deletes, self.delete, high)
+        while True:
+            stop = self.puts.reach(self.put, min(self.put + self.slice_puts, put_stop), self.slice_bytes)
+            if stop >= put_stop:
+                return self.merge(put_stop, delete_stop)
+            if stop <= self.put:
+                raise ValueError("a slice must hold an entry")
+            last = block_bytes(item_at(self.puts, stop - 1).key)
+            self.merge(stop, entries_past(self.deletes, self.delete, last))
+            done = 0
+            while done < len(self.held) - 1 and compare_keys(<bytes>self.highs[done], last) < 0:
+                done += 1
+            self.store(done)
+
+    cdef int merge(self, Py_ssize_t put_stop, Py_ssize_t delete_stop) except -1:
+        cdef Entries packed = merged_blocks(
+            self.held, self.puts, self.deletes, (self.put, put_stop, self.delete, delete_stop), self.size
+        )
+        cdef Py_ssize_t number
+        self.highs, self.held = [], []
+        for number in range(packed.size):
+            self.highs.append(block_bytes(item_at(packed, number).key))
+            self.held.append(block_bytes(item_at(packed, number).value))
+        self.put, self.delete = put_stop, delete_stop
+        return 0
+
+    cdef int finish_run(self) except -1:
+        """Change and store the held blocks. A last one that is empty, or fits into the next, is merged with that."""
+        self.apply()
+        cdef bytes bound = self.last_high(), last = self.held[len(self.held) - 1]
+        if bound and len(last) < self.size // 2:
+            if not (self.cursor.set_key(bound) and self.cursor.next()):
+                raise ValueError(BLOCK_MISPLACED)
+            self.read()
+            if len(last) + len(self.block) <= self.size or not get16(text_of(last) + 4):
+                self.store(len(self.held) - 1)
+                self.highs.append(self.high)
+                self.held.append(self.block)
+                self.merge(self.put, self.delete)
+        return self.store(len(self.held))
+
+    cdef int store(self, Py_ssize_t count) except -1:
+        """Put the first `count` held blocks."""
+        cdef Py_ssize_t number
+        for number in range(count):
+            key = self.highs[number] or BLOCK_LAST
+            self.cursor.put(key, self.held[number])
+            self.written.append(key)
+            self.stale.discard(key)
+        del self.highs[:count]
+        del self.held[:count]
+        return 0
+
+
+cdef Py_ssize_t entries_past(Entries entries, Py_ssize_t start, bytes bound) noexcept:
+    """Return the index of the first sorted entry from `start` on that is beyond `bound`. An empty bound is no bound.
+
+    That entry is usually near, so the search begins with short strides.
+    """
+    cdef BlockText text = block_text(bound)
+    cdef Py_ssize_t stride = 1, stop, middle
+    if not text.size:
+        return entries.size
+    while start + stride <= entries.size and text_order(item_at(entries, start + stride - 1).key, text) <= 0:
+        start += stride
+        stride *= 2
+    stop = min(start + stride - 1, entries.size)
+    while start < stop:
+        middle = (start + stop) // 2
+        if text_order(item_at(entries, middle).key, text) > 0:
+            stop = middle
+        else:
+            start = middle + 1
+    return start
