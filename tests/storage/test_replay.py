@@ -482,6 +482,28 @@ def test_a_reset_that_meets_an_unseen_fold_removes_nothing_unseen_and_is_reporte
 
 
 @pytest.mark.parametrize("seed", range(4))
+def test_a_read_only_edge_judges_a_lost_reset_as_the_edge_that_returns_it(seed: int) -> None:
+    time = Time()
+    edge, reader, server, pod, lost = (
+        Machine(name, time, seed) for name in ("edge", "reader", "server", "pod", "lost")
+    )
+    server.write(increment, "c", 100)
+    gossip(server, lost)
+    lost.write(reset, "c")
+    for device in (edge, reader):
+        gossip(lost, device)
+    pod.write(increment, "c", 5)
+    sync(pod, server)
+    server.fold()
+    server.collect()
+    reader.store.replay.begin(BUCKET, read_only=True)
+    refetch(reader, server)
+    sync(edge, server)
+    gossip(server, reader)
+    assert agree(edge, reader, server) and reader.store.identity.actor() == 0
+
+
+@pytest.mark.parametrize("seed", range(4))
 def test_copies_that_replay_a_reset_before_and_after_a_fold_agree(seed: int) -> None:
     time = Time()
     edge, server, pod = (Machine(name, time, seed) for name in ("edge", "server", "pod"))
@@ -507,6 +529,31 @@ def test_a_fold_that_the_edge_got_from_another_server_is_no_late_reset() -> None
     sync(edge, server)
     expire(lagging)
     assert refetch(edge, lagging).rescued == 0 and edge.count("c") == 110
+
+
+def test_the_feed_reports_lost_increments_that_are_handed_back_as_a_fold() -> None:
+    for seed in range(4):  # the actors' ids decide which cell is the target
+        time = Time()
+        edge, server = Machine("edge", time, seed), Machine("server", time, seed)
+        server.write(increment, "c", 100)
+        restored, position = server.clone(), server.clock
+        edge.write(increment, "c", 10)
+        sync(edge, server)
+        server.fold()
+        server.collect()
+        sync(edge, server)
+        edge.store.replay.begin(BUCKET, hand_back=True)
+        refetch(edge, restored)
+        send(edge, restored)
+        found = set()
+        with restored.store.lock:
+            scan = LogScan(restored.store, BUCKET, b"", False, position, 10)
+            while not scan.done:
+                scan.fill()
+                if scan.found:
+                    found |= {head for head, _, _ in scan.found}
+                    scan.advance(len(scan.found))
+        assert restored.count("c") == 110 and b"c\0p" in found
 
 
 def test_a_retirement_waits_until_the_reset_of_a_retired_cell_is_sent() -> None:

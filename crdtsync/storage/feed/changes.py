@@ -163,7 +163,7 @@ class LogScan(Scan):
         bucket, actor = self._store.core.named[self.name], self._actors[-1]
         self._check(bucket.clock)
         after, until = self._position.get(actor, 0), self._end[actor]
-        if self._store.core.actors.ids[actor] in bucket.retired.rows:  # a marker's events change no value
+        if self._is_silent(bucket, actor, after):
             self._pass(until, after)
             return
         first, last = self._next_ignored(actor) or (until + 1, until)
@@ -186,6 +186,13 @@ class LogScan(Scan):
         if rowkeys and max(rowkeys)[0]:
             self.scanned += len(rowkeys)
         self.advance(0)
+
+    def _is_silent(self, bucket: Bucket, actor: int, after: int) -> bool:
+        """A marker's events change no value. But a fold that was handed back is all that is left of lost increments."""
+        marker = self._store.core.actors.ids[actor]
+        if marker not in bucket.retired.rows:
+            return False
+        return actor in self._implied or not self._store.replay.hand_backs.may_lack_rows(self.name, marker, after)
 
     def _logged(self, bucket: Bucket, actor: int, after: int, until: int) -> list[Entries]:
         """Return the next entries from each part of the event log."""

@@ -113,6 +113,10 @@ class HandBacks:
             held = self._held(bucket)
             return self._catalog.shorten(bucket, _raised(floor, held)) if held else floor
 
+    def may_lack_rows(self, bucket: str, actor: int, after: int) -> bool:
+        """Return whether a hand-back has brought an actor's events beyond `after` without all of their tombstones."""
+        return any(after < one.horizon.get(actor, 0) for one in self._held(bucket))
+
     def is_missed(self, bucket: str, staged: Sequence[ValidatedChunk], clock: Clock | None = None) -> bool:
         """Return whether a delta brings a hand-back that this replica, or one with the vector `clock`, cannot take."""
         catalog = self._catalog
