@@ -155,7 +155,7 @@ class ReplayMerge:
         """Return the row to join, or None if it must wait for `reset_unknown`."""
         if row_kind(image) != CELL:
             return image
-        if self._is_unsent_late_reset(image):
+        if self._late_resetters(image):  # RULE: a read-only node too withholds what the node that returns it will
             verdict = self._verdict(key)
             if not verdict.exact:
                 self.inexact[key] = image
@@ -199,10 +199,11 @@ class ReplayMerge:
         is_later = last is not None and last[0] > max(row_cell(theirs)[2], base_seq, start - 1)
         return with_base(image, last) if last is not None and is_later else image
 
-    def _is_unsent_late_reset(self, image: bytes) -> bool:
+    def _late_resetters(self, image: bytes) -> list[int]:
+        """Return the authors of a cell's unsent events, other than folds, if it has a late reset."""
         ids, markers = self._core.actors.ids, self._old.retired.rows
         unsent = (a for a, seq in row_context(image) if seq > self.known.get(a, 0) and ids[a] not in markers)
-        return is_late_reset(image, self.known, self._resets.retired) and any(map(self._answers_for, unsent))
+        return list(unsent) if is_late_reset(image, self.known, self._resets.retired) else []
 
     def _verdict(self, key: bytes) -> Verdict:
         """Judge a cell's counter. An inexact verdict is final, because joining the resets destroys the evidence."""
@@ -217,7 +218,8 @@ class ReplayMerge:
 
     def _renew(self, key: bytes, image: bytes) -> None:
         """Give a late reset a second dot. A copy of this directory may withhold the first, after a fold."""
-        if not self._resets.has_new_marker or key in self._renewed or not self._is_unsent_late_reset(image):
+        is_answerable = any(map(self._answers_for, self._late_resetters(image)))
+        if not self._resets.has_new_marker or key in self._renewed or not is_answerable:
             return
         if self._fresh.get(key) is not None and key not in self._verdict(key).withheld:
             self._renewed.add(key)
