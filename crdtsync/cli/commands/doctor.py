@@ -14,6 +14,7 @@ from crdtsync.cli.output import Printer, colours
 from crdtsync.config import TLS_FILES, Config
 from crdtsync.daemon.escape import safe
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
+from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -32,11 +33,13 @@ COLOURS = {OK: "green", WARNING: "yellow", ERROR: "red"}
               metavar="SECONDS", help="Timeout for each request.  [env: CRDTSYNC_TIMEOUT; default: 15]")  # fmt: skip
 @click.option("--token-file", type=FilePath(exists=True), envvar="CRDTSYNC_TOKEN_FILE", metavar="FILE",
               help="File with an access token.  [env: CRDTSYNC_TOKEN_FILE, or CRDTSYNC_TOKEN]")  # fmt: skip
+@click.option("--hub", "hub_file", type=click.Path(path_type=Path), metavar="FILE",
+              help="Also check this hub file, and the etcd or Kubernetes that keeps its leases.")  # fmt: skip
 @click.option("--strict", is_flag=True, help="Exit with status 1 on warnings, too.")
 @output_option
 def command(
     config: Path | None, node: tuple[str, ...], timeout: float, token_file: Path | None, strict: bool, output: str,
-    **flags: Any,
+    hub_file: Path | None, **flags: Any,
 ) -> int:  # fmt: skip
     """Check ports, certificates, clocks, disk and versions, and say what to fix.
 
@@ -56,8 +59,8 @@ def command(
     addresses, missing = resolve(Remote(node, timeout, output).nodes if node else [])
     given = gather_settings(config, flags)
     for_node = config is not None or any(each.name not in CLIENT_SETTINGS for each in given)
-    findings = [*examine(given, for_node, addresses, connect), *missing]
-    if not given and not for_node and not node:
+    findings = [*examine(given, for_node, addresses, connect), *missing, *(check_hub(hub_file) if hub_file else ())]
+    if not given and not for_node and not node and not hub_file:
         fix = "Pass a data directory, --config FILE or --node ADDRESS."
         findings.append(Finding(WARNING, "settings", "Only the installation was checked.", fix))
     failed = any(each.level == ERROR or (strict and each.level == WARNING) for each in findings)
@@ -70,6 +73,23 @@ def command(
     else:
         Printer(output).rows(rows, ())
     return int(failed)
+
+
+def check_hub(path: Path) -> list[Finding]:
+    """Return the findings about a hub file and its coordinator. Its systems are left to `crdtsync hub check`."""
+    try:
+        from crdtsync.hub import load
+        from crdtsync.hub.operations.check import check_coordinator
+    except ImportError:
+        return [Finding(ERROR, "hub", "The hub is not installed.", "Run: pip install 'crdtsync[hub]'")]
+    fix = f"Follow that advice, and run `crdtsync hub check {path}`."
+    try:
+        config = load(path)
+    except ConfigError as error:
+        return [Finding(ERROR, "hub", line, fix) for line in error.message.splitlines()]
+    rows = check_coordinator(config)
+    leases = [Finding(row["level"], "leases", row["message"], "" if row["level"] == OK else fix) for row in rows]
+    return [Finding(OK, "hub", f"{path} is valid."), *leases]
 
 
 def resolve(nodes: Sequence[str]) -> tuple[list[str], list[Finding]]:
