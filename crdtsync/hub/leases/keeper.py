@@ -40,6 +40,7 @@ class Keeper:
         self.session = session  # replace it to tell the other hubs something new
         self.view = View()  # from the last renewal
         self.error = ""  # why the last renewal has failed
+        self.failures = 0  # in a row
         self.token_floor = 0  # new tokens are above it
         self._coordinator, self._name, self._redact = coordinator, name, redact
         self._seconds, self._interval = seconds, interval
@@ -107,11 +108,11 @@ class Keeper:
             message = self._redact(str(error) if isinstance(error, Unavailable) else describe(error))
             if not self.error:
                 log.warning("The leases cannot be renewed. %s", message)
-            self.error = message
+            self.error, self.failures = message, self.failures + 1
         else:
             if self.error:
                 log.info("The leases are renewed again")
-            self.error = ""
+            self.error, self.failures = "", 0
 
     def _renew(self, started: float) -> None:
         session = self.session

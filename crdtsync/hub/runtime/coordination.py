@@ -171,7 +171,8 @@ class ByLeases:
         return beat if self._is_able else beat | {"systems": []}  # which hubs of every version understand
 
     def workers(self) -> dict[str, dict[str, Any]]:
-        error, warnings = self._keeper.error, []
+        keeper, warnings = self._keeper, []
+        error = keeper.error if keeper.failures > 1 or not keeper.is_alive else ""  # one slow answer stops nothing
         if unheard := ", ".join(self._long_unheard()):
             warnings.append(
                 f"{self._me} does not hear the hubs on {unheard}, which reach the coordinator. Check the network. "
@@ -182,7 +183,7 @@ class ByLeases:
                 f"The hubs on {others} have another `coordination` or lease `name`, so the majority rule applies too. "
                 "Start them with the same hub file, or evict their nodes."
             )
-        status = {"state": "retrying" if error else "running", "error": error, "failures": int(bool(error))}
+        status = {"state": "retrying" if error else "running", "error": error, "failures": keeper.failures}
         return {"leases": status | {"succeeded": self._renewed, "warnings": warnings}}
 
     def stop(self) -> None:

@@ -64,7 +64,7 @@ class MySQL(Connector):
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self._db = Database(self.settings, folder, Fence(system.name, flows, lambda: getattr(self, "term", None)))
+        self._db = Database(self.settings, folder, Fence(system.name, flows, lambda: self.term))
         self._mark = self.settings.mark or system.name
         self._schema = Schema(self._db, flows, lambda flow: self.keeps_json_null(flow))  # the hub sets that later
         self._marks, self._epochs = Marks(self._schema, self._mark), Epochs(self._schema)

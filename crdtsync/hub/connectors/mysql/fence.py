@@ -38,7 +38,12 @@ def enter(cursor: Any, fence: Fence, database: str, timeout: float) -> None:
         return
     term.require()
     session = _Session(cursor, term, f"crdtsync:{short_digest(f'{database}/{term.name}')}")
-    session.take_seat()
+    try:
+        session.take_seat()
+    except pymysql.MySQLError as error:
+        if term.is_leased or error.args[0] not in (ER.NOT_SUPPORTED_YET, ER.UNKNOWN_ERROR):
+            raise
+        return  # a Galera cluster may refuse named locks, and the majority rule does without
     if fence.stores_token(term):
         session.raise_token()
     others = {} if fence.system in term.fenced_systems else session.others()

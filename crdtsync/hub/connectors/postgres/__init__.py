@@ -76,7 +76,7 @@ class Postgres(Connector):
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self.db = Database(self.settings, Fence(system.name, flows, lambda: getattr(self, "term", None)))
+        self.db = Database(self.settings, Fence(system.name, flows, lambda: self.term))
         self.db.json_nulls = self._json_nulls
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
         self._epochs = Epochs(self.db)
@@ -97,7 +97,7 @@ class Postgres(Connector):
 
     def check_fence(self) -> list[Problem]:
         with unavailable_on_error():
-            return list(fence.problems(self.db.connection.cursor())) if self.db.fence.is_target else []
+            return list(fence.problems(self.db.connection.cursor(), self.db.fence))
 
     def stream(self, position: Any) -> Iterator[Page]:
         with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:

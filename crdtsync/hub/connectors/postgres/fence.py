@@ -52,12 +52,15 @@ def enter(cursor: Any, fence: Fence, timeout: float) -> None:
     if (term := fence.term()) is None:
         return
     term.require()
+    if not term.is_leased and _is_pooled(cursor):  # ending a pooled session could hit another application
+        return
     digest = xxh3_64_intdigest(term.name.encode())
     role = (digest >> 33, digest & 0x7FFF_FFFF)
     cursor.execute(MARK, (term.token, *role))
     if fence.stores_token(term) and _raise_token(cursor, term) > term.token:
         raise superseded(term)
-    deadline, ended = time.monotonic() + timeout, set()
+    deadline = time.monotonic() + timeout
+    ended: set[int] = set()
     while earlier := _earlier_sessions(cursor, term, role):
         if time.monotonic() >= deadline:
             raise Unavailable(f"The PostgreSQL processes {earlier} of the node that had {term.name} do not end.")
@@ -67,6 +70,12 @@ def enter(cursor: Any, fence: Fence, timeout: float) -> None:
             return
         ended.update(earlier)
         time.sleep(WAIT_SECONDS)
+
+
+def _is_pooled(cursor: Any) -> bool:
+    """A pooler makes up the process id that it tells its client."""
+    cursor.execute("SELECT pg_backend_pid()")
+    return bool(int(cursor.fetchone()[0]) != cursor.connection.info.backend_pid)
 
 
 def _raise_token(cursor: Any, term: Term) -> int:
@@ -101,7 +110,15 @@ def _terminate(cursor: Any, term: Term, pids: list[int]) -> bool:
     return True
 
 
-def problems(cursor: Any) -> Iterator[Problem]:
+def problems(cursor: Any, fence: Fence) -> Iterator[Problem]:
+    if _is_pooled(cursor):
+        message = (
+            "The connection goes through a proxy. If that shares sessions, the fence of leases fails and can end those "
+            "of other applications. Connect to the server itself."
+        )
+        yield Problem(message, key="dsn", warning=True)
+    if not fence.is_target:
+        return
     cursor.execute(ACCESS)
     user, exists, may_create, may_use = cursor.fetchone()
     if not (may_use if exists else may_create):

@@ -51,7 +51,7 @@ class SQLite(Connector):
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        fence = Fence(system.name, flows, lambda: getattr(self, "term", None))
+        fence = Fence(system.name, flows, lambda: self.term)
         self._database = Database(folder, self.settings.path, self.settings.timeout, fence)
         self._inbound = [flow for flow in flows if flow.inbound]
         self._stamp = 0  # the last that was written
