@@ -55,7 +55,6 @@ def part_of(config: HubConfig, number: int) -> HubConfig:
         config.hub,
         bucket=state.partition_bucket(config.hub.bucket, number),
         listen="",
-        leases=replace(config.hub.leases, name=f"{config.hub.leases.name}-p{number}"),
     )
     return dataclasses.replace(
         config,
