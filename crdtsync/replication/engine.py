@@ -91,7 +91,9 @@ class Engine:
         self.holdings = Holdings(
             ctx, self.membership, self.queries, self.loader, on_ready=self._bucket_loaded, on_dropped=self._dropped
         )
-        self.edges = EdgeServer(ctx, self.handshake, self.membership, self.lost_events, on_upload=self._uploaded)
+        self.edges = EdgeServer(
+            ctx, self.handshake, self.membership, self.lost_events, seek=self.queries.seek, on_upload=self._uploaded
+        )
         self.retirement = Retirement(ctx, self.gossip, self.edges.in_use)
         self._components = (
             self.handshake, self.dialer, self.bootstrap, self.membership, self.eviction, self.auto_eviction,

@@ -118,11 +118,11 @@ class EdgeServer:
 
     def __init__(
         self, ctx: Context, handshake: Handshake, membership: Membership, lost_events: LostEvents,
-        on_upload: Callable[[str], None],
+        seek: Callable[[Iterable[str]], None], on_upload: Callable[[str], None],
     ) -> None:  # fmt: skip
-        """`on_upload` is called with a bucket into which a device's delta has been applied."""
+        """`seek` dials members in a partial mesh. `on_upload` gets a bucket to which a device's delta was applied."""
         self.ctx, self.handshake, self.membership, self.lost_events = ctx, handshake, membership, lost_events
-        self._on_upload = on_upload
+        self._seek, self._on_upload = seek, on_upload
         self.leases, self.batches = ctx.replica.leases, Batches(ctx, BATCH_DELAY)
         self.leases.extend_expired(ctx.wall_ms)
         self.devices: dict[int, Device] = {}  # by link
@@ -335,6 +335,8 @@ class EdgeServer:
             self.leases.end(RESTORED)
         for device in list(self.devices.values()):
             self._sweep_device(device, refusal)
+        if any(device.ahead for device in self.devices.values()):  # every member must answer that it lacks the events
+            self._seek(name for name in ctx.replica.roster().counted if name != ctx.store.node)
         for name in [name for name in self.leases.table if name not in self.named]:
             self.leases.unlinked(name, ctx.wall_ms)
             if self.leases.table[name].expires_ms <= ctx.wall_ms:

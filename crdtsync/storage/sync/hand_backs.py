@@ -7,7 +7,7 @@ replace its copy, as if it were behind a GC horizon. So each hand-back is announ
     horizon    the part of the edge node's GC horizon that the server lacked
     compared   the server's version vector for the same actors
 
-Both are deleted registers with the vector as their causal context. Every version can store them, no reader sees them,
+Both are deleted registers with the vector as their causal context. Every version can store them, no read returns them,
 and collecting them raises the real GC horizon, which then takes over. docs/design/restores.md gives the rules.
 """
 

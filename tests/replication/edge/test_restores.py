@@ -198,6 +198,27 @@ def test_a_lost_increment_brings_back_nothing_that_the_rolled_back_server_has_re
     assert total(fleet.servers[0], "b") == 0 and device.count("rescued") == 1
 
 
+@pytest.mark.long
+def test_a_server_in_a_partial_mesh_dials_the_members_that_it_must_ask() -> None:
+    fleet = Fleet(7, full_mesh_max=1, fan_out=1)
+    fleet.run(3)
+    copies = snapshot(fleet)
+    device = fleet.device("d", at=3)
+    for operation, element in ((add, "kept"), (add, "deleted"), (remove, "deleted")):
+        write(device, "b", operation, "s", element)
+    collected(fleet, device)
+    device.kill()
+    roll_back(fleet, copies)
+    fleet.run(3)
+    sparse = min(fleet.servers, key=lambda server: len(server.engine.reachable()))
+    assert len(sparse.engine.reachable()) < 6
+    for server in fleet.servers:
+        if server is not sparse:
+            fleet.cut(device.machine, server.machine)
+    device.start()
+    fleet.until(lambda: elements(sparse, "b") == ["kept"])
+
+
 def test_a_device_follows_restores_and_never_goes_back() -> None:
     fleet = Fleet()
     device = fleet.device("d")
