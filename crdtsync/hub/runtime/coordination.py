@@ -163,7 +163,7 @@ class ByLeases:
             and beat.get("coordination") != self._rule
             and not (beat["stopped"] and time.time() - beat["time"] > RESTART_SECONDS)
         ]
-        members = self._store.node.status()["members"] if nodes else {}
+        members = self._store.node.status(count_lag=False)["members"] if nodes else {}
         return [node for node in nodes if node in members and members[node]["state"] == "member"]
 
     def heartbeat(self) -> dict[str, Any]:

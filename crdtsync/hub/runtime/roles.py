@@ -93,5 +93,5 @@ class Roles:
     def _reachable(self) -> set[str]:
         if all(len(nodes) < 2 for role, nodes in self._nodes.items() if self._quorum[role]):
             return set()
-        members = self._state.node.status()["members"]
+        members = self._state.node.status(count_lag=False)["members"]
         return {name for name, member in members.items() if member["state"] == "member" and member["absent"] is None}

@@ -54,7 +54,7 @@ class OtherHubs:
         """
         beats, now = dict(self._store.rows.items(state.HEARTBEATS)), time.monotonic()
         beats.pop(self._store.node.name, None)
-        members = self._store.node.status()["members"] if beats else {}
+        members = self._store.node.status(count_lag=False)["members"] if beats else {}
         names = [name for name in beats if name in members and members[name]["state"] == "member"]
         in_reach = [name for name in names if members[name]["absent"] is None]
         self._in_reach_since = {name: self._in_reach_since.get(name, now) for name in in_reach}
