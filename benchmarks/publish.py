@@ -34,7 +34,7 @@ HEADLINES = {  # the workload of a ratio in the README: what it measures, and it
 def headlines(runs: Sequence[Run]) -> str:
     """Render the README's figures between their markers."""
     rows = [row for row in complete(runs) if row.judged]
-    ratios = {row.workload: row for row in rows if row.target.relative}
+    ratios = {row.workload: row for row in reversed(rows) if row.target.relative}  # the first of each workload
     lines = ["| workload | crdtsync, per second | compared with | ratio |", "|---|---|---|---|"]
     for name, (what, peer) in HEADLINES.items():
         if row := ratios.get(name):

@@ -63,11 +63,11 @@ def test_suite_has_every_target_with_its_goal() -> None:
         "C1": "≥ 5.1", "E1": "≥ 2", "E3": "≥ 1.5", "E4": "≥ 1", "E5": "≥ 0.5", "E6": "≥ 0.9", "E7": "≥ 2",
         "H3": "≥ 0.5", "H5": "≥ 0.35", "H6": "≥ 0.2", "H7": "≤ 1.3", "H9": "≥ 0.9", "H10": "≥ 1",
         "S2": "≤ 2.5", "S4": "≥ 0.8", "S5": "≥ 1", "S6": "≥ 1.2", "S7": "≤ 2", "S8": "≥ 1", "S9": "≥ 3",
-        "S10": "≥ 1", "Q1": "≥ 1.5", "Q3": "≥ 1", "Q4": "≥ 0.8",
+        "Q1": "≥ 1.5", "Q3": "≥ 1", "Q4": "≥ 0.8",
     }  # fmt: skip
     assert goals == {id: [f"{goal} of the peer"] for id, goal in ratios.items()} | {
         "E2": ["≥ 2 of the peer"] * 3, "H1": ["≥ 2 of the peer", "≥ 10,000/s"], "H2": ["≤ 100 ms"],
-        "H8": ["≥ 0.95 of the peer", "≥ 20"],
+        "H8": ["≥ 0.95 of the peer", "≥ 20"], "S10": ["≥ 1 of the peer", "≤ 2 of the peer"],
         "Q2": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"], "Q5": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"],
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"],
     }  # fmt: skip
@@ -127,7 +127,7 @@ def test_suite_is_run_reported_and_published(
         (root / publish.PAGE).read_text()
     )
     readme = (root / publish.README).read_text()
-    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**13 of the 41 judged goals are not" in readme
+    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**13 of the 42 judged goals are not" in readme
 
 
 def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
