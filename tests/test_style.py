@@ -75,6 +75,7 @@ ARROWS = {
     "hub": LEAVES | {"asgi", "content_coding", "__init__", "files", "query.views", "query.tokens"},
     "web": PUBLIC | {"asgi", "content_coding", "hub", "replication.peers"},
     "daemon": PUBLIC | {"asgi", "hub", "web", "transport.descriptors"},
+    "daemon.workers": PUBLIC | {"daemon", "hub", "storage.directory", "storage.filenames", "storage.util.atomic_file"},
     "cli": PUBLIC
     | {
         "backup",

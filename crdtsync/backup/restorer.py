@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import ExitStack
 from pathlib import Path as FilePath
 
@@ -29,11 +29,13 @@ import msgspec
 from crdtsync.backup.chain import Chain, Path, as_list
 from crdtsync.backup.content import Summary
 from crdtsync.backup.reader import Backup, Rows
+from crdtsync.backup.workers import chains_of_workers, without_workers_files
 from crdtsync.backup.writer import Progress
 from crdtsync.config import Config
 from crdtsync.errors import BackupMismatch, CrdtsyncError, DiskFull, FileThere
 from crdtsync.membership import leases
 from crdtsync.membership.clusters import restored_id
+from crdtsync.membership.placement import partition_patterns
 from crdtsync.membership.records import JOINING, MEMBER, MemberRecord
 from crdtsync.rows.keys import BUCKET_MAX, check_name
 from crdtsync.storage.directory import (
@@ -69,6 +71,7 @@ def restore(
     new_cluster: bool = False,
     force: bool = False,
     progress: Progress | None = None,
+    without_workers: bool = False,
 ) -> Restored:
     """Build a store in `directory` from a full backup and the incremental backups that follow it.
 
@@ -79,6 +82,8 @@ def restore(
     - `force`: replace a closed crdtsync store in `directory`. Nothing else is ever replaced, nor is a store that has
       one of `paths` among its own files. An interruption while the new store is moved into place leaves neither store.
     - `progress`: called with the bytes read and the total bytes of the current file.
+    - `without_workers`: leave out the partitions of the node's workers. By default their files must be beside the
+      node's, and the new store gets all of it.
 
     Raises FileThere, BackupMismatch, BackupDamaged, UnsupportedFormat, StoreInUse, ForeignDirectory, InvalidKey,
     DiskFull, OSError.
@@ -87,7 +92,8 @@ def restore(
         check_name(name, "A node name", BUCKET_MAX)
     target = check_path(directory)
     with ExitStack() as held:
-        chain = Chain(as_list(paths))
+        chain = Chain(without_workers_files(as_list(paths)))
+        workers = [] if without_workers else chains_of_workers(chain)
         make_directory(target)
         fresh = not (target / LOCK).exists()
         held.callback(os.close, lock_file(target / LOCK))
@@ -99,7 +105,7 @@ def restore(
             raise
         held.callback(_drop_stage, target)
         _make_stage(target)
-        restored = _build(chain, target / STAGE, name, new_cluster, progress)
+        restored = _build(chain, workers, target / STAGE, name, new_cluster, progress)
         with full_disk(str(target)):
             _install_stage(target / STAGE, target)
     return restored
@@ -174,11 +180,15 @@ def _install_stage(stage: FilePath, target: FilePath) -> None:
     sync_directory(target)
 
 
-def _build(chain: Chain, stage: FilePath, name: str, new_cluster: bool, progress: Progress | None) -> Restored:
+def _build(
+    chain: Chain, workers: list[Chain], stage: FilePath, name: str, new_cluster: bool, progress: Progress | None
+) -> Restored:
     header = chain.last.header
     config = msgspec.structs.replace(chain.last.config, name=name, durability="os")
     store = open_loaded(chain, stage, config, progress)
     try:
+        for each in workers:
+            _load_partitions(store, each, progress)
         _assign_cluster(store, header.cluster, new_cluster)
         if header.edge_lease_ms:
             _await_edge_nodes(store, header.edge_lease_ms)
@@ -208,13 +218,24 @@ def open_loaded(chain: Chain, path: Path, config: Config, progress: Progress | N
     return store
 
 
-def load(store: Store, backup: Backup, progress: Progress | None) -> None:
-    """Apply one backup to a store that is not in use and already holds the backup's base."""
+def _load_partitions(store: Store, chain: Chain, progress: Progress | None) -> None:
+    """Add the partitions in a worker's chain. Its other buckets are those that every member has."""
+    names = set(partition_patterns(section.name for section in chain.last.sections)) - set(store.buckets.names())
+    for backup in chain.backups:
+        with backup:
+            load(store, backup, progress, names)
+    _check_digests(store, chain.last, names)
+
+
+def load(store: Store, backup: Backup, progress: Progress | None, only: Collection[str] | None = None) -> None:
+    """Apply one backup, or `only` some buckets, to a store that is not in use and already holds the backup's base."""
     sections = backup.sections
     starts = [b""] * len(sections)  # per section, the start of the current key range
     written: set[bytes] = set()  # keys of the rows loaded in the current range
     for part in backup.parts():
         section = sections[part.section]
+        if only is not None and section.name not in only:
+            continue
         if isinstance(part, Rows):
             keys = store.loader.load_rows(section.name, part.staged, section.clock)
             written.update(keys if section.kept else ())
@@ -225,14 +246,15 @@ def load(store: Store, backup: Backup, progress: Progress | None) -> None:
         if progress is not None:
             progress(backup.offset, backup.bytes)
     for section in sections:
-        store.loader.load_versions(section.name, section.clock, section.floor, section.stamp_floor)
+        if only is None or section.name in only:
+            store.loader.load_versions(section.name, section.clock, section.floor, section.stamp_floor)
 
 
-def _check_digests(store: Store, backup: Backup) -> None:
+def _check_digests(store: Store, backup: Backup, only: Collection[str] | None = None) -> None:
     """Check that each bucket has the same digest as it had at the source."""
     for section in backup.sections:
         bucket = store.buckets.get(section.name)
-        if section.digest is not None and bucket is not None:
+        if section.digest is not None and bucket is not None and (only is None or section.name in only):
             digest = bucket.digest().to_bytes(16, "big")
             if digest != section.digest:
                 raise BackupMismatch(f"The rows of bucket {section.name!r} do not match the digest in {backup.path}.")

@@ -29,7 +29,10 @@ BUSY_TIMEOUT = 25.0
 VOTE_TIMEOUT = 5.0  # seconds that members have to vote
 MAY_CONTINUE = "It may have received the request and may still be working on it."
 # These continue if the caller disconnects.
-MUTATING = ("Join", "Leave", "Evict", "ChangeBuckets", "ReplayRescue", "DropRescue", "Stop", "ChangeAccess", "Compact")
+MUTATING = (
+    "Join", "Leave", "Evict", "ChangeBuckets", "SetWorkers", "ReplayRescue", "DropRescue", "Stop", "ChangeAccess",
+    "Compact",
+)  # fmt: skip
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 
@@ -86,6 +89,10 @@ class AdminClient:
         request = pb.ChangeBucketsRequest(add=add, drop=drop, force=force)
         return list(self._call("ChangeBuckets", request, pb.ChangeBucketsResponse, BUSY_TIMEOUT).patterns)
 
+    def set_workers(self, count: int) -> None:
+        """Start a change of the number of the node's workers."""
+        self._call("SetWorkers", pb.SetWorkersRequest(count=count), pb.SetWorkersResponse, BUSY_TIMEOUT)
+
     def rescue(self, contents: bool) -> list[dict[str, Any]]:
         """List the rescue files, with their objects if `contents` is set."""
         answer = self._call("ListRescue", pb.ListRescueRequest(contents=contents), pb.ListRescueResponse)
@@ -100,9 +107,9 @@ class AdminClient:
         """Delete a rescue file."""
         self._call("DropRescue", pb.DropRescueRequest(name=name), pb.DropRescueResponse)
 
-    def backup(self, since: str, parent: str) -> Iterator[bytes]:
+    def backup(self, since: str, parent: str, without_workers: bool = False) -> Iterator[bytes]:
         """Stream an online backup. For an incremental one, `since` and `parent` are the token and id of its base."""
-        request = pb.BackupRequest(since=since, parent=parent).SerializeToString()
+        request = pb.BackupRequest(since=since, parent=parent, without_workers=without_workers).SerializeToString()
         with self._stream_errors():
             for data in self._conn.answers(self._conn.caller.nodes.current, SERVICE + "Backup", request):
                 yield read(pb.BackupChunk, data).data

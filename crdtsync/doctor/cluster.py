@@ -10,6 +10,7 @@ from crdtsync.config import MIB, Config
 from crdtsync.doctor.certificates import check_expiry
 from crdtsync.doctor.disk import check_space
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding
+from crdtsync.membership.workers import is_worker, parent_of
 from crdtsync.storage.compaction import mostly_free
 from crdtsync.version import __version__
 
@@ -64,6 +65,8 @@ def check_status(status: Status, config: Config, local: bool) -> Iterator[Findin
             yield Finding(WARNING, "edge", f"{node} does not exchange {name}. {reason}", fix)
     else:
         yield from _or_ok(_members(status), "members", f"{node} reaches all members; there are {_size(status)}.")
+    if workers := status.get("workers"):  # an older node has no such field
+        yield from _or_ok(_workers(status), "workers", f"All workers of {node} are up; there are {workers['count']}.")
     yield from _or_ok(_clocks(status, config), "clock", f"{node} sees no clock skew to its peers.")
     yield from _or_ok(_features(status), "version", f"No member lacks a feature of {node}.")
     yield from _or_ok(_collection(status), "gc", f"No member blocks garbage collection on {node}.")
@@ -97,6 +100,8 @@ def _is_down(status: Status, name: str) -> bool:
 
 
 def _evict(name: str) -> str:
+    if is_worker(name):  # evicting it alone would give up its partitions
+        return f"It is a worker: run `crdtsync workers` on {parent_of(name)}."
     return f"If it is lost for good, run `crdtsync evict {shlex.quote(name)}`."
 
 
@@ -119,6 +124,19 @@ def _members(status: Status) -> Iterator[Finding]:
         ):
             message = f"{name} is connected but has lagged behind {node} for {lag:,.0f} s."
             yield Finding(WARNING, "members", message, "Check that node's log, disk and load.")
+
+
+def _workers(status: Status) -> Iterator[Finding]:
+    workers = status["workers"]
+    for worker in workers["each"]:
+        if worker["state"] == "down":
+            message = f"The worker {worker['name']} is down. {worker['problem']}"
+            yield Finding(ERROR, "workers", message, "Fix that cause; the node's log has more. It restarts the worker.")
+        elif worker["problem"]:
+            yield Finding(WARNING, "workers", f"{worker['name']}: {worker['problem']}", "See `crdtsync workers`.")
+    if workers["problem"]:
+        message = f"{status['node']} cannot move partitions: {workers['problem']}"
+        yield Finding(ERROR, "workers", message, "Fix that cause. The node keeps trying.")
 
 
 def _placement(status: Status) -> Iterator[Finding]:

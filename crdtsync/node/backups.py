@@ -65,7 +65,7 @@ class Backups:
         self._local.check()
         try:
             builds_on = self._since(since, parent)
-            self._ensure_cluster()
+            self.ensure_cluster()
             return self._complete_stream(builds_on)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
@@ -84,7 +84,7 @@ class Backups:
             raise
         return stream
 
-    def _ensure_cluster(self) -> None:
+    def ensure_cluster(self) -> None:
         """Found a cluster if the node has none; the module docstring says why."""
         if self._store.identity.cluster() == 0:
             self._network().found()
@@ -173,7 +173,7 @@ class Backups:
             self._local.holdings.check_write(section.name)
             self._store.merger.check_floor(section.name, section.clock, section.floor)
             self._check_features(source, section.name)
-        self._ensure_cluster()
+        self.ensure_cluster()
         for section in last.sections:
             try:
                 total.add(self._merge_bucket(source, section))

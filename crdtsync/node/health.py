@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from crdtsync.replication.peers import MEMBER
 
@@ -23,7 +23,22 @@ class Health(NamedTuple):
     reasons: tuple[str, ...]  # why it is not alive or not ready, as sentences
 
 
-def health(resources: Resources, local: LocalReplica, network: Network | None) -> Health:
+class Workers(Protocol):
+    """The processes that `crdtsync start` runs for a node, as the node and its servers see them."""
+
+    def status(self) -> dict[str, Any]:
+        """Return the section "workers" of `Node.status()`. Never blocks."""
+
+    def unready(self) -> tuple[str, ...]:
+        """Return a reason for each worker that is down. Never blocks."""
+
+    def set_count(self, count: int) -> None:
+        """Start to change the number of workers. Raises ConfigError."""
+
+
+def health(
+    resources: Resources, local: LocalReplica, network: Network | None, workers: Workers | None = None
+) -> Health:
     """Return the node's current health."""
     if local.refusal is not None:
         return Health(False, False, (local.refusal().message,))
@@ -45,4 +60,6 @@ def health(resources: Resources, local: LocalReplica, network: Network | None) -
         unready.append("The write-ahead log cannot be written.")
     if resources.store.writes.is_out_of_room():
         unready.append("The disk is full, so writes are refused. Free some space, or enlarge the volume.")
+    if workers is not None:
+        unready += workers.unready()
     return Health(not failures, not failures and not unready, (*failures, *unready))

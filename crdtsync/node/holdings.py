@@ -97,7 +97,8 @@ class Holdings:
 
     def patterns(self) -> tuple[str, ...]:
         """Return the patterns of the buckets of which this node has a complete copy; () stands for all."""
-        return () if self.all else self.own().ready
+        named = (pattern for one in self.placement().holdings.values() for pattern in partition_patterns(one.ready))
+        return () if self.all and all(subsumes(self.own().ready, each) for each in named) else self.own().ready
 
     def own(self) -> Holding:
         """Return the patterns that this node wants to hold, and those that it has copied."""

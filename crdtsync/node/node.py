@@ -24,7 +24,7 @@ from crdtsync.node.bucket import Bucket
 from crdtsync.node.calls import Answering, Handler
 from crdtsync.node.consumers import Consumer, list_consumers
 from crdtsync.node.exchange import SyncProgress
-from crdtsync.node.health import Health, health
+from crdtsync.node.health import Health, Workers, health
 from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.light.upkeep import UploadUpkeep
 from crdtsync.node.local import LocalReplica
@@ -113,6 +113,7 @@ class Node(TypedAccessors, BulkCalls):
         self._aio: AioNode | None = None
         self._rescue = Rescue(self.local)
         self.attached: list[Attached] = []
+        self.workers: Workers | None = None
         self.backups = Backups(self.local, self.sessions, self._resources, self._net)
         _OPEN.add(self)
         try:
@@ -371,14 +372,15 @@ class Node(TypedAccessors, BulkCalls):
         Without `count_lag`, the consumers' lags are not counted, which is most of the work on a busy node.
         """
         snapshot = status(self._resources, self.local, self.notifier, self._net(), timeout, count_lag)
-        return snapshot | {"service": [part.status() for part in list(self.attached)]}
+        workers = None if self.workers is None else self.workers.status()
+        return snapshot | {"service": [part.status() for part in list(self.attached)], "workers": workers}
 
     def health(self) -> Health:
         """Return whether the node is working (`alive`) and accepts reads and writes (`ready`). Never blocks.
 
         It can be called on a closed node; `reasons` then says that it is closed.
         """
-        return health(self._resources, self.local, self._network)
+        return health(self._resources, self.local, self._network, self.workers)
 
     # -- offline use
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.membership.placement import Placement, matches, subsumes
 from crdtsync.membership.records import MEMBER, Holding
+from crdtsync.membership.workers import parent_of
 from crdtsync.rows.keys import RESERVED_BUCKETS
 
 if TYPE_CHECKING:
@@ -21,8 +23,7 @@ def placement_status(local: LocalReplica, from_engine: dict[str, Any] | None = N
     placement = holdings.placement()
     holders = _holders_by_pattern(placement)
     names = [name for name in local.store.buckets.names() if name not in RESERVED_BUCKETS]
-    members = sum(placement.members[name].state == MEMBER for name in placement.holdings)
-    needed = min(least, members) if placement.partial else 0
+    needed = min(least, _machines(placement.others(""))) if placement.partial else 0
     buckets = {name: placement.ready_holders(name) for name in names}
     # "*" stands for whatever no other pattern names, which may be nothing, so only its existing buckets are judged.
     named = {pattern: found for pattern, found in holders.items() if pattern != "*"}
@@ -37,9 +38,14 @@ def placement_status(local: LocalReplica, from_engine: dict[str, Any] | None = N
         "members": {name: _holding(holding) for name, holding in placement.holdings.items()},
         "patterns": holders,
         "buckets": {name: {"access": holdings.access(name), "holders": found} for name, found in buckets.items()},
-        "under_replicated": {name: found for name, found in judged.items() if len(found) < needed},
+        "under_replicated": {name: found for name, found in judged.items() if _machines(found) < needed},
         **(NO_CHANGE | (from_engine or {})),
     }
+
+
+def _machines(members: Iterable[str]) -> int:
+    """Count a node and its workers as one, since they fail together."""
+    return len({parent_of(name) for name in members})
 
 
 def _holding(holding: Holding) -> dict[str, list[str]]:

@@ -19,6 +19,7 @@ import msgspec
 
 from crdtsync.access import ANONYMOUS
 from crdtsync.errors import BadRequest, CrdtsyncError, DiskFull, NotOffered, ValueTooLarge
+from crdtsync.membership.workers import workers_of
 from crdtsync.rows import jsonform
 from crdtsync.service.access import AccessAdmin
 from crdtsync.service.buckets import BucketChanges
@@ -71,7 +72,8 @@ class Admin:
             "Status": self.status, "Members": self.members, "Join": self.join, "Leave": self.leave,
             "Evict": self.evict, "ListRescue": self.list_rescue, "ReplayRescue": self.replay_rescue,
             "DropRescue": self.drop_rescue, "ChangeBuckets": self.change_buckets, "Stop": self.stop,
-            "Compact": self.compact, **AccessAdmin(self._gate, self._calls, self._workers).handlers(),
+            "Compact": self.compact, "SetWorkers": self.set_workers,
+            **AccessAdmin(self._gate, self._calls, self._workers).handlers(),
         }  # fmt: skip
         return {
             **{name: self._calls.unary(f"Admin.{name}", handler) for name, handler in unary_handlers.items()},
@@ -154,6 +156,17 @@ class Admin:
             patterns = await self._calls.run_detached("Admin.ChangeBuckets", changing)
         return pb.ChangeBucketsResponse(patterns=patterns).SerializeToString()
 
+    async def set_workers(self, data: bytes, context: Any) -> bytes:
+        """Start a change of the number of this node's workers."""
+        request = read(pb.SetWorkersRequest, data)
+        if self._node.workers is None:
+            hint = "Start the node with `crdtsync start --hub FILE`, and give an entity `partitions` in that file."
+            raise NotOffered(f"{self._node.name} runs no hub with partitions, so it has no workers.", hint=hint)
+        changing = self._workers.run_admin(self._node.workers.set_count, request.count)
+        with self._gate.recording(context, "cluster.workers", str(request.count)):
+            await self._calls.run_detached("Admin.SetWorkers", changing)
+        return pb.SetWorkersResponse().SerializeToString()
+
     # -- rescue files
 
     async def list_rescue(self, data: bytes, context: Any) -> bytes:
@@ -190,6 +203,10 @@ class Admin:
     async def backup(self, data: bytes, context: Any) -> None:
         """Stream an online backup."""
         request = read(pb.BackupRequest, data)
+        workers = workers_of(self._node.name, self._node.local.holdings.placement().holdings)
+        if workers and not request.without_workers:
+            text = f"A backup of {self._node.name} alone would lack the partitions that its workers hold."
+            raise BadRequest(text, hint="Run `crdtsync backup create DIR FILE` on its machine, which includes them.")
         with self._gate.recording(context, "backup.create"):
             await self._send_backup(request, context)
 

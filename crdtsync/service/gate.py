@@ -58,6 +58,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "Admin.Leave": (ADMINISTER_CLUSTER,),
     "Admin.Evict": (ADMINISTER_CLUSTER,),
     "Admin.ChangeBuckets": (ADMINISTER_CLUSTER,),
+    "Admin.SetWorkers": (ADMINISTER_CLUSTER,),
     "Admin.ReplayRescue": (ADMINISTER_CLUSTER,),
     "Admin.DropRescue": (ADMINISTER_CLUSTER,),
     "Admin.Compact": (ADMINISTER_CLUSTER,),

@@ -92,6 +92,16 @@ class ChangeBucketsResponse(_message.Message):
     patterns: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, patterns: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class SetWorkersRequest(_message.Message):
+    __slots__ = ("count",)
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    def __init__(self, count: _Optional[int] = ...) -> None: ...
+
+class SetWorkersResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class ListRescueRequest(_message.Message):
     __slots__ = ("contents",)
     CONTENTS_FIELD_NUMBER: _ClassVar[int]
@@ -129,12 +139,14 @@ class DropRescueResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class BackupRequest(_message.Message):
-    __slots__ = ("since", "parent")
+    __slots__ = ("since", "parent", "without_workers")
     SINCE_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_WORKERS_FIELD_NUMBER: _ClassVar[int]
     since: str
     parent: str
-    def __init__(self, since: _Optional[str] = ..., parent: _Optional[str] = ...) -> None: ...
+    without_workers: bool
+    def __init__(self, since: _Optional[str] = ..., parent: _Optional[str] = ..., without_workers: bool = ...) -> None: ...
 
 class BackupChunk(_message.Message):
     __slots__ = ("data",)
