@@ -64,6 +64,7 @@ SECTIONS = {
         "status": "Show a node's peers, replication lag, storage and warnings.",
         "members": "List the members of the cluster.",
         "buckets": "Show which members hold which buckets, and change the buckets of a node.",
+        "workers": "Show the workers of a running node, or change their number.",
         "join": "Join a running node to a cluster.",
         "leave": "Remove a running node from its cluster gracefully.",
         "evict": "Remove a permanently lost member from the cluster.",

@@ -16,6 +16,7 @@ import click
 from crdtsync.cli.output import FORMS, Printer, say
 from crdtsync.daemon.escape import safe
 from crdtsync.durations import parse_duration
+from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -178,7 +179,8 @@ class Remote:
 
     def client(self, nodes: Sequence[str] = ()) -> Client:
         """Connect to the first node that responds. Raises Unreachable, Denied or ConfigError."""
-        return self._connect([address_of(node) for node in nodes or self.nodes])
+        addresses = [address_of(node) for node in nodes or self.nodes]
+        return self._connect([*addresses, *(each for node in nodes or self.nodes for each in _worker_sockets(node))])
 
     def one_client(self) -> Client:
         """Like `client`, but the client never fails over to another node."""
@@ -226,6 +228,12 @@ class Remote:
 def _split_nodes(node: str) -> list[str]:
     """Split a comma-separated list of nodes, unless the text names an existing directory."""
     return [node] if Path(node).is_dir() else [part.strip() for part in node.split(",") if part.strip()]
+
+
+def _worker_sockets(node: str) -> list[str]:
+    """Return the admin sockets of the workers in a data directory, which like the node's need no certificate."""
+    found = Path(node, WORKERS_FOLDER).glob(f"[0-9]*/{ADMIN_SOCKET}") if Path(node).is_dir() else ()
+    return [f"unix:{socket}" for socket in sorted(found)]
 
 
 def address_of(node: str) -> str:

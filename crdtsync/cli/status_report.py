@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from crdtsync.cli import placement_report
+from crdtsync.cli import placement_report, workers_report
 from crdtsync.cli.output import table
 from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
+from crdtsync.membership.workers import is_worker, parent_of
 
 CERTIFICATE_WARNING_DAYS = 14.0  # warn when a certificate expires sooner than this
 STALE_SECONDS = 1.0  # warn when the replication status is older than this
@@ -29,6 +30,9 @@ def lines(status: Mapping[str, Any]) -> Iterator[str]:
     yield ""
     yield from _members(status)
     yield ""
+    if status.get("workers"):  # an older node has no such field
+        yield from workers_report.table_of(status)
+        yield ""
     if _is_partial(status):
         yield from placement_report.members(status)
         yield ""
@@ -176,8 +180,9 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
         yield f"This node has no cluster yet. {bootstrap['waiting_for']}"
     elif status["state"] in STATE_WARNINGS:
         yield STATE_WARNINGS[status["state"]]
+    yield from workers_report.warnings(status)
     for name, record in sorted(status["members"].items()):
-        if name != status["node"]:
+        if name != status["node"] and not (is_worker(name) and _absence(record) and _has_other_warning(name, status)):
             yield from _member_warnings(name, record, status)
     if "placement" in status:
         yield from placement_report.warnings(status)
@@ -190,6 +195,12 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
         if address not in linked:
             attempts = _count(failure["times"], "attempt")
             yield f"{attempts} to connect to {address} failed. Last error: {failure['reason']}"
+
+
+def _has_other_warning(worker: str, status: Mapping[str, Any]) -> bool:
+    """Return whether a worker that is down is this node's own, or is down together with its node."""
+    parent = parent_of(worker)
+    return parent == status["node"] or (parent in status["members"] and bool(_absence(status["members"][parent])))
 
 
 def _member_warnings(name: str, record: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from typing import Any, TextIO
 
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import ConfigError
+from crdtsync.membership.workers import is_worker
 
 FORMATS = ("text", "json")
 LEVELS = ("debug", "info", "warning", "error")
@@ -50,8 +51,9 @@ class JsonFormatter(logging.Formatter):
 class TextFormatter(logging.Formatter):
     """Formats a record as one line of text. Only tracebacks span several lines."""
 
-    def __init__(self) -> None:
-        super().__init__(TEXT)
+    def __init__(self, node: str = "") -> None:
+        """A worker's lines have its name, because they go into the log of its parent."""
+        super().__init__(TEXT.replace("%(name)s", f"{node.replace('%', '%%')} %(name)s") if is_worker(node) else TEXT)
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         """Escape the message, so that untrusted text cannot start a new line or control the terminal."""
@@ -84,5 +86,5 @@ def configure(format: str = "text", level: str = "info", node: str = "", stream:
         if value not in allowed:
             raise ConfigError(f"{name} is {value!r}; it must be one of {', '.join(allowed)}.")
     handler = logging.StreamHandler(stream or sys.stderr)
-    handler.setFormatter(JsonFormatter(node) if format == "json" else TextFormatter())
+    handler.setFormatter(JsonFormatter(node) if format == "json" else TextFormatter(node))
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)

@@ -23,12 +23,14 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.daemon.settings.sources import Effective
+from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.node.node import Node
 from crdtsync.node.resources import load_tls, named
 from crdtsync.transport.descriptors import raise_limit
 
 if TYPE_CHECKING:
-    from crdtsync.hub import HubConfig
+    from crdtsync.daemon.workers.setup import Setup
+    from crdtsync.hub import Hub, HubConfig
     from crdtsync.web.context import Context
 
 log = logging.getLogger("crdtsync.process")
@@ -162,13 +164,14 @@ def run(
     for what, address in (("serve", serve), ("admin", admin)):
         if address.startswith(UNIX):
             socket_path(what, address)  # validate before creating anything on disk
+    workers = _workers_of(settings, directory, hub)
     raise_limit()
     if name := named(settings.config, load_tls(settings.config, directory)).name:
         on_name(name)
     with Signals() as signals, Deadline(settings.service.stop_timeout) as deadline:
         try:
             with ExitStack() as stack:
-                node, addresses = _open(stack, settings, directory, admin, signals, on_name, hub)
+                node, addresses = _open(stack, settings, directory, admin, signals, on_name, hub, workers)
                 signals.ready()
                 on_ready(node, addresses)
                 notify("READY=1")
@@ -180,9 +183,20 @@ def run(
         return 128 + signal.SIGINT if signals.received == signal.SIGINT else 0
 
 
+def _workers_of(settings: Effective, directory: Path, hub: HubConfig | None) -> Setup | None:
+    """Return the setup of the node's workers, or None if it has neither partitions nor workers. Raises ConfigError."""
+    is_partitioned = hub is not None and any(entity.is_partitioned for entity in hub.entities.values())
+    is_asked_for = settings.service.workers > 1 or settings.service.partitions
+    if not (is_partitioned or is_asked_for or (directory / WORKERS_FOLDER).is_dir()):
+        return None
+    from crdtsync.daemon.workers.setup import Setup
+
+    return Setup(settings, directory, hub)
+
+
 def _open(
     stack: ExitStack, settings: Effective, directory: Path, admin: str, signals: Signals,
-    on_name: Callable[[str], object], hub: HubConfig | None,
+    on_name: Callable[[str], object], hub: HubConfig | None, workers: Setup | None,
 ) -> tuple[Node, Addresses]:  # fmt: skip
     """Open the node and start its servers, registering their cleanup on `stack`."""
     from crdtsync.service import serve
@@ -203,16 +217,8 @@ def _open(
     node = stack.enter_context(Node(directory, settings.config, on_open=begin, while_waiting=serve_admin))
     server = stack.enter_context(serve(node, on_stop=signals.stop, **{**settings.server, "admin": admin}))
     addresses = Addresses(node.address, server.address, server.admin_address, metrics, server.admin_address, http=url)
-    if hub is not None:
-        from crdtsync.hub import run as run_hub
-
-        # A page of events is many small objects that live briefly and have no cycles. With the default threshold,
-        # the garbage collector takes a quarter of the hub's time.
-        gc.freeze()
-        gc.set_threshold(HUB_GC_THRESHOLD)
-        # After each call to a socket, a thread waits this long for the GIL if another one is merging.
-        sys.setswitchinterval(HUB_SWITCH_INTERVAL)
-        running = stack.enter_context(run_hub(node, hub))
+    running = _run_hub(stack, node, hub) if workers is None else _run_with_workers(stack, node, hub, workers)
+    if running is not None:
         addresses = addresses._replace(webhooks=running.address)
         if web is not None:
             web.add_hub(running)
@@ -220,6 +226,36 @@ def _open(
         web.serve()
         stack.callback(web.stop)
     return node, addresses if settings.service.admin else addresses._replace(hint=str(directory))
+
+
+def _run_hub(stack: ExitStack, node: Node, hub: HubConfig | None) -> Hub | None:
+    if hub is None:
+        return None
+    from crdtsync.hub import run as run_hub
+
+    tune_for_hub()
+    return stack.enter_context(run_hub(node, hub, places_partitions=False))
+
+
+def _run_with_workers(stack: ExitStack, node: Node, hub: HubConfig | None, workers: Setup) -> Hub | None:
+    """The children stop after the hub, which passes events on to them until then."""
+    from crdtsync.daemon.workers.supervisor import Supervisor
+
+    supervisor = stack.enter_context(Supervisor(node, workers))
+    running = _run_hub(stack, node, hub)
+    stack.callback(supervisor.halt)
+    supervisor.start(running.partitions.give_up if running is not None and running.partitions is not None else None)
+    return running
+
+
+def tune_for_hub() -> None:
+    """Set the interpreter up for a process that runs a hub."""
+    # A page of events is many small objects that live briefly and have no cycles. With the default threshold,
+    # the garbage collector takes a quarter of the hub's time.
+    gc.freeze()
+    gc.set_threshold(HUB_GC_THRESHOLD)
+    # After each call to a socket, a thread waits this long for the GIL if another one is merging.
+    sys.setswitchinterval(HUB_SWITCH_INTERVAL)
 
 
 def _serve_web(stack: ExitStack, settings: Effective) -> tuple[Context | None, str, str]:

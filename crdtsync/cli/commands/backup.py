@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,10 +17,12 @@ from click.core import ParameterSource
 from crdtsync.cli.options import ADMIN_SOCKET, FilePath, Remote, operator_options, output_option
 from crdtsync.cli.output import Printer
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import BackupMismatch, InvalidToken, StoreInUse
+from crdtsync.errors import BackupMismatch, InvalidToken, StoreInUse, Unreachable
+from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 
 if TYPE_CHECKING:
     from crdtsync.backup import Summary
+    from crdtsync.client.admin import AdminClient
 
 INVALID = 5  # exit status: a backup is corrupt, or the backups do not form a chain
 FILE = FilePath(exists=True)
@@ -31,7 +34,7 @@ def command() -> None:
     """Create, verify, restore and merge backups.
 
     A backup is one file with a point-in-time snapshot of one node. It covers the cluster if that node holds every
-    bucket.
+    bucket. A node with workers adds a file for each, FILE.worker-NUMBER, which the other commands find by its name.
     """
 
 
@@ -56,17 +59,51 @@ def create(remote: Remote, paths: tuple[Path, ...], since: str | None, force: bo
     if directory and click.get_current_context().get_parameter_source("node") == ParameterSource.COMMANDLINE:
         raise click.UsageError("Pass either DIR or --node, not both.")
     if directory:
-        summary = _create_from_directory(directory[0], file, since, force, remote)
+        made = _create_on_this_machine(directory[0], file, since, force, remote)
+    elif len(remote.nodes) == 1 and Path(remote.nodes[0], WORKERS_FOLDER).is_dir():
+        made = _create_on_this_machine(Path(remote.nodes[0]), file, since, force, remote)
     else:
-        summary = _create_remote(remote, file, since, force)
+        made = {file: _create_remote(remote, file, since, force)}
+    summary, *workers = made.values()
     kind = "incremental" if summary.incremental else "full"
-    lines = [f"{file}: {kind} backup {summary.id}, {summary.rows:,} rows, {summary.bytes:,} bytes."]
+    lines = [f"{path}: {kind} backup {one.id}, {one.rows:,} rows, {one.bytes:,} bytes." for path, one in made.items()]
     if summary.holds:
-        lines.append(f"It has only the buckets that the node holds: {', '.join(summary.holds)}.")
-    remote.printer.one(summary.plain(), [*map(safe, lines), f"token {summary.token}"])
+        holds = ", ".join(sorted({pattern for one in made.values() for pattern in one.holds}))
+        subject = "They have the buckets that the node and its workers hold" if workers else ""
+        lines.append(f"{subject or 'It has only the buckets that the node holds'}: {holds}.")
+    plain = summary.plain() | ({"workers": [one.plain() for one in workers]} if workers else {})
+    remote.printer.one(plain, [*map(safe, lines), f"token {summary.token}"])
 
 
-def _create_from_directory(directory: Path, file: Path, since: str | None, force: bool, remote: Remote) -> Summary:
+def _create_on_this_machine(
+    directory: Path, file: Path, since: str | None, force: bool, remote: Remote
+) -> dict[Path, Summary]:
+    """Back up a data directory and those of its workers. Return the files, the node's first."""
+    if not (directory / WORKERS_FOLDER).is_dir():
+        return {file: _create_from_directory(directory, file, since, force, remote)}
+    from crdtsync.cli.workers_backup import create_with_workers
+
+    def create_one(each: Path, target: Path, base: str | None) -> Summary:
+        return _create_from_directory(each, target, base, True, remote, without_workers=True)
+
+    def holdings() -> object:
+        try:
+            with _local(directory, remote).operator() as operator:
+                return [worker["partitions"] for worker in (operator.status()["workers"] or {}).get("each", ())]
+        except (ConnectionError, Unreachable):  # the node is not running
+            return None
+
+    return create_with_workers(directory, file, since, _file_of(since), force, create_one, holdings)
+
+
+def _local(directory: Path, remote: Remote) -> Remote:
+    """Return the way to the admin socket in a data directory."""
+    return Remote((str(directory),), remote.timeout, remote.output, token=remote.security.get("token"))
+
+
+def _create_from_directory(
+    directory: Path, file: Path, since: str | None, force: bool, remote: Remote, without_workers: bool = False
+) -> Summary:
     """Back up a data directory: open it directly, or go through the node that has it open."""
     from crdtsync import open as open_node
     from crdtsync.backup.writer import check_free, write_file
@@ -86,7 +123,7 @@ def _create_from_directory(directory: Path, file: Path, since: str | None, force
         if not (directory / ADMIN_SOCKET).is_socket():
             error.hint = "Omit DIR and pass the running node's --admin address with --node."
             raise
-    return _create_remote(Remote((str(directory),), remote.timeout, remote.output), file, since, force)
+    return _create_remote(_local(directory, remote), file, since, force, without_workers)
 
 
 def _check_bounds(partial: Path) -> None:
@@ -111,7 +148,9 @@ def _file_of(since: str | None) -> Path | None:
     return None
 
 
-def _create_remote(remote: Remote, file: Path, since: str | None, force: bool) -> Summary:
+def _create_remote(
+    remote: Remote, file: Path, since: str | None, force: bool, without_workers: bool = False
+) -> Summary:
     """Back up a running node through its Admin service."""
     from crdtsync.backup import verify
     from crdtsync.backup.reader import Backup
@@ -135,7 +174,7 @@ def _create_remote(remote: Remote, file: Path, since: str | None, force: bool) -
     with remote.operator() as operator, _progress("bytes") as advance:
         if parent and (cluster := operator.status()["cluster"]):  # a restored cluster has a different id
             token = make_token(int(cluster, 16), clocks)
-        write_pieces(_with_progress(operator.backup(token, parent), advance), file, force, check)
+        write_pieces(_with_progress(operator.backup(token, parent, without_workers), advance), file, force, check)
     return found[0]
 
 
@@ -159,10 +198,10 @@ def verify(files: tuple[Path, ...], output: str) -> int:
 
     Several files must form a chain: a full backup and its incremental backups. Exit status 5 if there is a problem.
     """
-    from crdtsync.backup import verify
+    from crdtsync.cli.workers_backup import verify_with_workers
 
     with _progress("bytes") as advance:
-        report = verify(files, advance)
+        report = verify_with_workers(files, advance)
     plain = {"ok": report.ok, "problems": report.problems, "backups": [backup.plain() for backup in report.backups]}
     Printer(output).one(plain, map(safe, report.lines()))
     return 0 if report.ok else INVALID
@@ -174,8 +213,17 @@ def verify(files: tuple[Path, ...], output: str) -> int:
 @click.option("--new-cluster", is_flag=True, help="Start a new cluster instead of rejoining the original one.")
 @click.option("--name", default="", metavar="NAME", help="Node name.  [default: generated]")
 @click.option("--force", is_flag=True, help="Replace the store in DIR, which must not be in use.")
+@click.option("--without-workers", is_flag=True, help="Leave out the partitions that the node's workers held.")
 @output_option
-def restore(files: tuple[Path, ...], directory: Path, new_cluster: bool, name: str, force: bool, output: str) -> None:
+def restore(
+    files: tuple[Path, ...],
+    directory: Path,
+    new_cluster: bool,
+    name: str,
+    force: bool,
+    without_workers: bool,
+    output: str,
+) -> None:
     """Restore a full backup and its incremental backups into the empty directory DIR.
 
     The restored node belongs to the backup's cluster: start it with --join, so that a member can admit it. With
@@ -184,7 +232,15 @@ def restore(files: tuple[Path, ...], directory: Path, new_cluster: bool, name: s
     from crdtsync.backup import restore
 
     with _progress("bytes") as advance:
-        done = restore(files, directory, name=name, new_cluster=new_cluster, force=force, progress=advance)
+        done = restore(
+            files,
+            directory,
+            name=name,
+            new_cluster=new_cluster,
+            force=force,
+            progress=advance,
+            without_workers=without_workers,
+        )
     lines = [f"{directory}: node {done.node} of cluster {done.cluster:016x}, {done.rows:,} rows."]
     if not new_cluster:
         known = ", ".join(done.members) or "the address of a member"
@@ -201,13 +257,22 @@ def merge(remote: Remote, files: tuple[Path, ...]) -> None:
 
     Data that the cluster has deleted stays deleted, and data that it has lost comes back. Merging is idempotent.
     """
-    size = sum(file.stat().st_size for file in files)
-    with remote.operator() as operator, _progress("bytes") as advance:
-        done = operator.merge(files, (lambda sent: advance(sent, size)) if advance else lambda sent: None)
+    from crdtsync.cli.workers_backup import chains_to_merge
+
+    done: Counter[str] = Counter()
+    with remote.operator() as operator:
+        for chain in chains_to_merge(files, operator):
+            done.update(_merge_chain(operator, chain))
     lines = [f"{done['rows']:,} rows changed, {done['conflicts']:,} conflicts."]
     if done["rewritten"] or done["deleted"]:
         lines.append(f"{done['rewritten']:,} registers rewritten, {done['deleted']:,} counter cells deleted again.")
-    remote.printer.one(done, lines)
+    remote.printer.one(dict(done), lines)
+
+
+def _merge_chain(operator: AdminClient, files: Sequence[Path]) -> dict[str, int]:
+    size = sum(file.stat().st_size for file in files)
+    with _progress("bytes") as advance:
+        return operator.merge(files, (lambda sent: advance(sent, size)) if advance else lambda sent: None)
 
 
 @contextmanager

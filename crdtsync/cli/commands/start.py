@@ -44,6 +44,8 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
 
     With --http HOST:PORT it also serves the web console, the JSON API, metrics and health checks.
 
+    With --hub FILE --workers N, it and N-1 child processes divide the hub's partitions among them.
+
     Every setting can be given as a flag, as an environment variable or in a TOML file, in that order of precedence.
 
     SIGTERM or ^C stops the node gracefully: it pushes pending writes to its peers and flushes everything to disk. A

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import msgspec
 
 from crdtsync.config import SECONDS_MAX, Config, check_address, check_can_serve, is_socket
@@ -27,6 +29,10 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, k
     metrics: str = ""  # host:port for metrics and health checks alone, in plain HTTP; empty: none
     log_format: str = "text"  # text, or json for one object per line
     log_level: str = "info"  # minimum log level: debug, info, warning or error
+    workers: int = 1  # processes that divide the hub's partitions among them, the node's own included
+    partitions: str = (
+        ""  # numbers of the hub's partitions that this machine holds, such as "0-3,8", or "none"; empty: all
+    )
 
     stop_timeout: float = 25.0  # seconds allowed for a graceful shutdown; then the process exits, without data loss
 
@@ -39,7 +45,23 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, k
         for name, allowed in (("log_format", LOG_FORMATS), ("log_level", LOG_LEVELS)):
             if getattr(self, name) not in allowed:
                 raise ConfigError(f"{name} is {getattr(self, name)!r}; it must be one of {', '.join(allowed)}.")
+        if self.workers < 1:
+            raise ConfigError(f"workers is {self.workers}; it must be at least 1, which is the node itself.")
+        partition_numbers(self.partitions)
         return self
+
+
+def partition_numbers(text: str) -> list[int] | None:
+    """Return the sorted numbers in the setting `partitions`, or None for all. Raises ConfigError."""
+    if not text:
+        return None
+    numbers: set[int] = set()
+    for part in () if text == "none" else text.split(","):
+        match = re.fullmatch(r"([0-9]{1,4})(?:-([0-9]{1,4}))?", part.strip())
+        if match is None or int(match[1]) > int(match[2] or match[1]):
+            raise ConfigError(f'partitions is {text!r}; it must be numbers and ranges such as "0-3,8", or "none".')
+        numbers.update(range(int(match[1]), int(match[2] or match[1]) + 1))
+    return sorted(numbers)
 
 
 def check_listeners(service: ServiceSettings, config: Config) -> None:

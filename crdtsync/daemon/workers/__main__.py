@@ -1,0 +1,160 @@
+"""The program of a child: a member node that runs the partitions that its parent tells it to hold.
+
+Its arguments are the descriptor of the socket to its parent, and its name, which is there only for `ps` to show.
+"""
+
+from __future__ import annotations
+
+import logging
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack, nullcontext, suppress
+from multiprocessing.connection import Connection
+
+from crdtsync.daemon.grpclog import GrpcLog
+from crdtsync.daemon.logs import configure
+from crdtsync.daemon.process import Deadline, Signals, Stopped, tune_for_hub
+from crdtsync.daemon.workers.child import Launch, Order, Report
+from crdtsync.daemon.workers.holder import Holder
+from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
+from crdtsync.membership.records import LEFT, MEMBER
+from crdtsync.node.node import Node
+
+log = logging.getLogger("crdtsync.workers")
+
+REPORT_INTERVAL = 0.5  # seconds
+ORDER_INTERVAL = 0.2  # seconds between attempts to carry out the order
+
+
+class Parent:
+    """The connection to the parent. Its thread takes orders and sends reports, whatever the node is busy with."""
+
+    def __init__(self, connection: Connection, on_closed: Callable[[], None]) -> None:
+        self._connection, self._on_closed = connection, on_closed
+        self._sending = threading.Lock()
+        self.order: Order | None = None
+        self.node: Node | None = None  # while it runs
+        self.problem = ""
+        threading.Thread(target=self._run, name="crdtsync-parent", daemon=True).start()
+
+    def _run(self) -> None:
+        with suppress(EOFError, OSError, Closed):
+            while not self._needs_restart():
+                self.report()
+                if self._connection.poll(REPORT_INTERVAL):
+                    self.order = self._connection.recv()
+        self._on_closed()
+
+    def _needs_restart(self) -> bool:
+        """Return whether a thread of the node has ended, or someone else than the parent has made it leave."""
+        node, order = self.node, self.order
+        if node is None or node.closed:
+            return False
+        return not node.health().alive or (node.state == LEFT and not (order and order.leave))
+
+    def report(self) -> None:
+        node = self.node
+        health = None if node is None else node.health()
+        reasons = [self.problem, *(health.reasons if health else ())]
+        with self._sending:
+            self._connection.send(Report(health is not None and health.ready, " ".join(filter(None, reasons))))
+
+
+class Obedience:
+    """A thread that carries out the parent's current order. As a context manager it runs until the exit."""
+
+    def __init__(self, parent: Parent, node: Node, holder: Holder) -> None:
+        self._parent, self._node, self._holder = parent, node, holder
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="crdtsync-orders", daemon=True)
+
+    def __enter__(self) -> None:
+        self._thread.start()
+
+    def __exit__(self, *_: object) -> None:
+        self._stopping.set()
+        self._thread.join()
+
+    def _run(self) -> None:
+        while not self._stopping.wait(ORDER_INTERVAL):
+            if (order := self._parent.order) is not None and self._node.state == MEMBER:
+                try:
+                    self._parent.problem = self._carry_out(order)
+                except CrdtsyncError as error:
+                    self._parent.problem = error.message
+
+    def _carry_out(self, order: Order) -> str:
+        """Return why that is not possible, or ""."""
+        self._holder.hold(order.buckets)
+        if order.leave and self._node.rescue.names():
+            command = f"crdtsync rescue show --node {self._node.status()['path']}"
+            return f"It cannot be removed while it has rescue files. Replay or drop them: see `{command}`."
+        if order.leave:
+            with suppress(WaitTimeout):  # it goes on leaving
+                self._node.leave(timeout=0)
+        return ""
+
+
+def _open(stack: ExitStack, launch: Launch, parent: Parent, signals: Signals) -> Node:
+    from crdtsync.daemon.workers.setup import partitions_of
+    from crdtsync.hub.config.file import parse
+    from crdtsync.hub.runtime.runner import run_partitions
+    from crdtsync.service import serve
+
+    hub = None if launch.hub_path is None else parse(launch.hub_text, launch.hub_path)
+    node = stack.enter_context(Node(launch.directory, launch.config))
+    stack.enter_context(serve(node, on_stop=signals.stop, **launch.server))
+    if hub is None:  # the parent is taking the partitions over
+        holder = Holder(node, [], lambda number: None)
+    else:
+        tune_for_hub()
+        holder = Holder(node, partitions_of(hub), stack.enter_context(run_partitions(node, hub)).give_up)
+    stack.enter_context(Obedience(parent, node, holder))
+    return node
+
+
+def _run(connection: Connection, launch: Launch, handshakes: GrpcLog | None) -> int:
+    with Signals() as signals, Deadline(launch.stop_timeout) as deadline:
+
+        def stop() -> None:
+            deadline.start()
+            if not signals.received:  # a signal, because only that interrupts the opening of the node
+                signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+
+        parent = Parent(connection, stop)
+        try:
+            with ExitStack() as stack:
+                node = _open(stack, launch, parent, signals)
+                signals.ready()
+                if handshakes is not None and node.tls is not None:
+                    handshakes.count_into(node.tls.counters)
+                parent.node = node
+                log.info("%s is ready: peers %s", node.name, node.address)
+                signals.wait()
+                parent.node, parent.problem = None, ""
+        except Stopped:
+            pass
+        except (CrdtsyncError, OSError) as error:
+            parent.problem = (
+                f"{error.message} {error.hint}".rstrip() if isinstance(error, CrdtsyncError) else str(error)
+            )
+            with suppress(OSError):
+                parent.report()  # the parent logs it
+            return 1
+    return 0
+
+
+def main() -> int:
+    connection = Connection(int(sys.argv[1]))
+    with suppress(EOFError, ConnectionError):  # the parent has ended
+        launch: Launch = connection.recv()
+        with GrpcLog() if launch.config.tls_cert else nullcontext() as handshakes:
+            configure(launch.log_format, launch.log_level, launch.config.name)
+            return _run(connection, launch, handshakes)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

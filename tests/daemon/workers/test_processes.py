@@ -1,0 +1,193 @@
+"""`crdtsync start --workers` as real processes, between two PostgreSQL databases under load."""
+
+import json
+import os
+import random
+import shutil
+import signal
+import threading
+import urllib.error
+import urllib.request
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.cli.running import call, started
+from tests.security.support import node_pair, write
+
+pytestmark = pytest.mark.long
+ALL = "SELECT id, name FROM items ORDER BY id"
+SECONDS = 150
+ROWS = 200
+
+
+def until(condition, seconds=SECONDS):
+    """It polls slowly, since each look is a command or a query."""
+    for _ in range(int(seconds / 0.25)):
+        if found := condition():
+            return found
+        threading.Event().wait(0.25)
+    raise AssertionError(f"not within {seconds} s")
+
+
+class Shop:
+    """Two databases, and a hub file that keeps a table with four partitions equal in both."""
+
+    def __init__(self, database, folder):
+        self.a, self.b, self.file = database("postgres"), database("postgres"), folder / "hub.toml"
+        text = f"hub.failover_after = 3\nsystems.a = {self.a.settings}\nsystems.b = {self.b.settings}\n"
+        text += '[entities.item]\npartitions = 4\nresource = "items"\nfields = { name = "lww" }\n'
+        for name, system in (("a", self.a), ("b", self.b)):
+            system.run("CREATE TABLE items (id integer PRIMARY KEY, name text)")
+            text += f'[[flows]]\nsystem = "{name}"\nentity = "item"\ndirection = "both"\n'
+        self.file.write_text(text)
+        self.expected = dict.fromkeys(range(1, ROWS + 1), "first")
+        self.a.run(f"INSERT INTO items SELECT id, 'first' FROM generate_series(1, {ROWS}) id")
+
+    def node(self, directory, *flags):
+        return started(directory, "--hub", str(self.file), *flags)
+
+    def until_right(self):
+        expected = sorted(self.expected.items())
+        until(lambda: list(self.a.rows(ALL)) == list(self.b.rows(ALL)) == expected)
+
+    @contextmanager
+    def load(self):
+        """Inserts and edits go on meanwhile. Each row is edited in only one database, so the outcome is known."""
+        stopping, rng = threading.Event(), random.Random(1)
+
+        def write_rows():
+            while not stopping.wait(0.05):
+                new, old = len(self.expected) + 1, rng.randint(1, ROWS)
+                rng.choice((self.a, self.b)).run(f"INSERT INTO items VALUES ({new}, 'new')")
+                (self.a, self.b)[old % 2].run(f"UPDATE items SET name = 'edit {new}' WHERE id = {old}")
+                self.expected |= {new: "new", old: f"edit {new}"}
+
+        thread = threading.Thread(target=write_rows)
+        thread.start()
+        try:
+            yield
+        finally:
+            stopping.set()
+            thread.join()
+
+
+@pytest.fixture
+def shop(database, tmp_path):
+    return Shop(database, tmp_path)
+
+
+def run(directory, *arguments):
+    done = call(*arguments, "--node", str(directory), "--output", "json")
+    assert done.code == 0, done.out + done.err
+    return json.loads(done.out)
+
+
+def settled(directory):
+    return until(lambda: (workers := run(directory, "workers"))["settled"] and workers["each"])
+
+
+def shares(workers):
+    return [len(worker["partitions"]) for worker in workers]
+
+
+def is_running(pid):
+    stat = Path(f"/proc/{pid}/stat")
+    try:
+        return stat.read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
+
+
+def readiness(node):
+    try:
+        with urllib.request.urlopen(f"{node.addresses['http']}/readyz") as response:
+            return response.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.read().decode()
+
+
+def test_workers_come_go_and_are_killed_under_load_with_mutual_tls(shop, tmp_path):
+    files, data = write(tmp_path / "tls", node_pair("a")), tmp_path / "d"
+    tls = ("--tls-ca", files.tls_ca, "--tls-cert", files.tls_cert, "--tls-key", files.tls_key)
+    with shop.node(data, "--workers", "2", *tls) as node:
+        first = settled(data)
+        assert [worker["name"] for worker in first] == ["a", "a~worker-2"] and shares(first) == [2, 2]
+        shop.until_right()
+        with shop.load():
+            os.kill(first[1]["pid"], signal.SIGKILL)
+            node.wait_for("a~worker-2 is down.* killed by signal 9")
+            assert shares(run(data, "workers", "3")["each"]) == [1, 1, 2]
+            assert call("workers", "1", "--wait", "0.5", "--node", str(data)).code in (0, 3)
+            children = [worker["pid"] for worker in run(data, "workers")["each"][1:]]
+            node.end(signal.SIGKILL)  # in the middle of that change
+            until(lambda: not any(map(is_running, children)))
+    with shop.node(data, "--workers", "2", *tls) as node:
+        with shop.load():
+            assert shares(settled(data)) == [4]  # the setting is the same as before, so the command lasts
+            assert [path.name for path in (data / "workers").iterdir()] == ["workers.json"]
+            assert {member["state"] for member in run(data, "members") if member["node"] != "a"} == {"left"}
+            last = run(data, "workers", "2")["each"]
+        shop.until_right()
+        assert {row["drift"] for row in run(data, "hub", "verify")["flows"]} == {0}
+        until(lambda: json.loads(call("hub", "status", "--node", str(data), "-o", "json").out)["state"] == "healthy")
+        for key in range(1, 9):
+            assert shop.expected[key] in str(run(data, "hub", "why", f"item:{key}"))
+        assert node.end() == 0 and not is_running(last[1]["pid"])
+        assert "Traceback" not in node.stderr and "a~worker-2 crdtsync.workers: a~worker-2 is ready" in node.stderr
+
+
+def test_a_worker_that_is_down_shows_and_a_backup_has_its_partitions(shop, tmp_path):
+    data, restored, full, later = (tmp_path / name for name in ("d", "r", "full", "later"))
+    with shop.node(data, "--workers", "2", "--http", "127.0.0.1:0", "--admin", f"unix:{data}/admin.sock") as node:
+        _, child = settled(data)
+        shop.until_right()
+        assert readiness(node) == "ok\n" and "!" not in call("status", "--node", str(data)).out
+        assert "before its workers" in call("leave", "--node", str(data)).err
+        remote = call("backup", "create", str(full), "--node", f"unix:{data}/admin.sock")
+        assert remote.code and "backup create DIR FILE" in remote.err and not full.exists()
+        assert call("backup", "create", str(data), str(full)).code == 0
+        assert "crdtsync workers 1" in call("backup", "merge", str(full), "--node", str(data)).err
+
+        shutil.move(data / "workers" / "2", tmp_path / "away")
+        os.kill(child["pid"], signal.SIGKILL)
+        until(lambda: "is missing" in readiness(node))
+        assert "is missing" in call("status", "--node", str(data)).out
+        doctor = call("doctor", "--node", str(data))
+        assert doctor.code and f"{child['name']} is down" in doctor.out
+        assert call("backup", "create", str(data), str(later)).code and not list(tmp_path.glob("later*"))
+        shutil.move(tmp_path / "away", data / "workers" / "2")
+        with shop.load():
+            until(lambda: readiness(node) == "ok\n")
+        shop.until_right()
+        assert node.end() == 0
+
+    assert call("backup", "create", str(data), str(later), "--since", str(full)).code == 0
+    assert call("backup", "verify", *map(str, tmp_path.glob("[fl][ua]*"))).code == 0
+    Path(f"{later}.worker-2").rename(tmp_path / "away")
+    assert "later.worker-2 is missing" in call("backup", "restore", str(full), str(later), str(restored)).err
+    (tmp_path / "away").rename(f"{later}.worker-2")
+    assert call("backup", "restore", str(full), str(later), str(restored), "--new-cluster").code == 0
+    with started(restored):  # without a hub, which could read the rows again
+        buckets = [name for name in run(restored, "status")["buckets"] if name[-2] == "-"]
+        assert sum(len(run(restored, "keys", "item:", "--bucket", name)) for name in buckets) == len(shop.expected)
+        assert run(restored, "backup", "merge", str(full), str(later))["rows"] == 0
+
+
+def test_a_machine_holds_only_some_partitions_and_never_gives_up_the_last_copy(shop, tmp_path):
+    one, two = tmp_path / "1", tmp_path / "2"
+    with shop.node(one, "--name", "one") as node:
+        shop.until_right()
+        assert shares(settled(one)) == [4] and not (one / "workers").exists()
+        node.end()
+    with shop.node(one, "--partitions", "0-1") as node:
+        assert shares(settled(one)) == [4]
+        joining = ("--name", "two", "--join", node.addresses["peers"])
+        with shop.node(two, *joining, "--partitions", "2,3", "--workers", "2") as other:
+            with shop.load():
+                assert sorted(worker["partitions"] for worker in settled(two)) == [[2], [3]]
+                until(lambda: settled(one)[0]["partitions"] == [0, 1])
+            shop.until_right()
+            assert other.end() == 0
