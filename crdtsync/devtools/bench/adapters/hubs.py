@@ -43,11 +43,11 @@ def _caught_up(flow: dict[str, Any]) -> bool:
 class HubProcess:
     """A node with a hub. `client` is connected to it."""
 
-    def __init__(self, directory: Path, hub_file: str) -> None:
+    def __init__(self, directory: Path, hub_file: str, workers: int = 1) -> None:
         (directory / "hub.toml").write_text(hub_file)
         address = f"{LOOPBACK}:{free_port()}"
         command = [sys.executable, "-P", "-m", "crdtsync", "start", str(directory / "node"), "--serve", address]
-        command += ["--hub", str(directory / "hub.toml")]
+        command += ["--hub", str(directory / "hub.toml"), "--workers", str(workers)]
         command += ["--listen", f"{LOOPBACK}:0", "--admin", f"{LOOPBACK}:0", "--metrics", "", "--log-level", "warning"]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("CRDTSYNC_")}
         self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)

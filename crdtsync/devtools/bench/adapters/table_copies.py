@@ -102,6 +102,7 @@ class HubOneWay(TableCopy):
     durability = "synced before the source gets the confirmation"
     directions = ("in", "out")  # of the source's flow and of the target's
     flow_settings = ""
+    workers = 1  # each with one partition
 
     @classmethod
     def missing(cls) -> str:
@@ -112,9 +113,10 @@ class HubOneWay(TableCopy):
         return crdtsync.__version__
 
     def hub_file(self) -> str:
-        """Return the hub file. Apart from `flow_settings`, it has the defaults."""
+        """Return the hub file. Apart from `flow_settings` and the partitions, it has the defaults."""
         fields = ", ".join(f'{name} = "lww"' for name in COLUMNS)
         text = f"entities.{ENTITY}.fields = {{ {fields} }}\n"
+        text += f"entities.{ENTITY}.partitions = {self.workers}\n"
         for name, direction in zip(("source", "target"), self.directions, strict=True):
             text += f"""
                 [systems.{name}]
@@ -136,7 +138,7 @@ class HubOneWay(TableCopy):
 
     def launch(self) -> None:
         """Start the hub's process, without waiting for its backfill."""
-        self.hub = self._resources.enter_context(closing(HubProcess(self.directory, self.hub_file())))
+        self.hub = self._resources.enter_context(closing(HubProcess(self.directory, self.hub_file(), self.workers)))
         self.reader_pid = self.hub.process.pid
 
     def start(self) -> None:
@@ -183,3 +185,21 @@ class HubTwoWay(HubOneWay):
     title = "crdtsync hub, PostgreSQL to PostgreSQL, both flows two-way"
     semantics = "mapped, merged per field, stored with the sync state of both servers, and written to the target"
     directions = ("both", "both")
+
+
+class HubTwoWorkers(HubTwoWay):
+    """The same in two processes."""
+
+    title = "crdtsync hub, PostgreSQL to PostgreSQL, both flows two-way, two workers"
+    semantics = "as with one worker, but each partition writes its part of a transaction by itself"
+    workers = 2
+
+    def start(self) -> None:
+        """Also wait until the second partition has moved to its worker."""
+        super().start()
+        self.wait_for(self._is_spread)
+        self.hub.wait_until_idle()
+
+    def _is_spread(self) -> bool:
+        time.sleep(STATUS_SECONDS)
+        return len({row["node"] for row in self.hub.status()["partitions"]} - {""}) == self.workers
