@@ -18,7 +18,7 @@ POLICIES = ("lww", "fww", "max", "min", "rank", "union", "sum", "ledger", "manua
 LATER_KEYS = (
     *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
     *("deliver", "since", "when", "table_like", "all_columns", "unexplained", "sells"),
-    *("each", "document", "lines"),
+    *("each", "document", "lines", "atomic"),
 )
 
 Count = Annotated[int, Meta(ge=1)]
@@ -211,6 +211,7 @@ class Flow(Table):
     each: str | list[str] = ""  # a list in the system's documents, whose elements are the records; or lists in lists
     document: str = "id"  # with `each`: identifies a document that no flow reads whole
     lines: str = ""  # of a shop's shipments: the entity whose records are their lines
+    atomic: bool = True  # of an entity with partitions: they write a source's transaction to a database together
 
     @property
     def inbound(self) -> bool:

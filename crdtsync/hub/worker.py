@@ -60,6 +60,7 @@ class Worker:
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
         self.lender: Callable[[], Worker | None] = lambda: None  # a thread that does its job now, if any
         self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
+        self.stand_in: Connector | None = None  # used in place of its own connector for now
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
         self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
@@ -69,6 +70,8 @@ class Worker:
         """This thread's instance, which is replaced after a failure."""
         if (lender := self.lender()) is not None:
             return lender.connector
+        if self.stand_in is not None:
+            return self.stand_in
         if self._connector is None:
             self._connector = connect(self.pipeline.config, self.system, self.pipeline.state, self._has_record)
         return self._connector

@@ -11,6 +11,7 @@ from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.streams import PageReader
 from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.inlet import Inlet
 from crdtsync.hub.partitions.parcels import Parcel
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.worker import WAKE, Worker
@@ -24,6 +25,7 @@ class ParcelReader(PageReader):
     ) -> None:
         super().__init__(pipeline, system, intake, backfills, {"stream"})
         self._exchange, self._serial_key = exchange, state.DISPATCHED + system
+        self._reached_key = f"{self._serial_key}/reached"  # has the version of the last event that may be stored
         self._flows = {route.flow.name for route in intake.routes}
         self._serial = 0
         self._position: object = None
@@ -36,7 +38,8 @@ class ParcelReader(PageReader):
         partition, session = self._pipeline.config.partition, ""
         assert partition is not None
         self._serial = self._store.rows.get(self._serial_key, 0)
-        with self._exchange.open_inlet(partition, self._system, self._serial) as inlet:
+        inlet = Inlet(lambda: (self._serial, self._store.rows.get(self._reached_key)))
+        with self._exchange.serving(partition, self._system, inlet):
             while not (worker.stopping or worker.paused):
                 if (offer := inlet.take(WAKE)) is None:
                     continue
@@ -55,6 +58,8 @@ class ParcelReader(PageReader):
 
     def _take(self, parcel: Parcel, worker: Worker) -> None:
         page = parcel.page
+        if page.events and self._transactions is not None:
+            self._store.rows.put(self._reached_key, page.events[-1].version)
         self._position = self._apply("stream", dataclasses.replace(page, acknowledges=False), self._position)
         if parcel.serial != self._serial:
             self._store.rows.put(self._serial_key, parcel.serial)

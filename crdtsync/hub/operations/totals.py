@@ -15,7 +15,7 @@ VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "pending", "off", "
 
 def status(main: Row, partitions: Sequence[Row | str]) -> Row:
     """The main hub's status with that of each partition, or with the reason why it is not known."""
-    total = main | {"partitions": [], "problems": [*main["problems"]], "warnings": [*main["warnings"]]}
+    total: Row = main | {"partitions": [], "problems": [*main["problems"]], "warnings": [*main["warnings"]]}
     known = [each for each in partitions if isinstance(each, dict)]
     for number, each in enumerate(partitions):
         total["partitions"].append(_partition(number, each))

@@ -8,6 +8,9 @@ The *main hub* has the whole entities, and reads the systems' streams.  Each par
 | `keys`       | which partition a key or an event belongs to                               |
 | `parcels`    | a partition's part of a page, and its form between processes               |
 | `inlet`      | where a partition takes its parcels                                        |
-| `exchange`   | finds a partition's inlet, in this process or on another node              |
+| `seat`       | where a partition takes part in a transaction of all partitions            |
+| `cuts`       | holds the streams while the partitions plan such a transaction             |
+| `exchange`   | finds a partition's inlets and seats, in this process or on another node   |
+| `remote`     | the calls to those on another node                                         |
 | `dispatcher` | the main hub's side: divides a stream's pages, and knows when all are safe |
 """

@@ -20,6 +20,7 @@ from typing import Any
 from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event, Gap, Page, Unavailable
+from crdtsync.hub.partitions.cuts import Cuts
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.inlet import Receiver
 from crdtsync.hub.partitions.keys import Splitter
@@ -47,11 +48,13 @@ class Dispatcher:
         self._shared = {flow.resource for flow in pipeline.config.flows_of(system) if flow.inbound}
         self._couriers: list[_Courier] = []
         self._position: Any = None  # the last that the stream has given
+        self._cuts = exchange.cuts
+        self._furthest: Any = None  # the last version that any partition had at the start, until it is read again
 
     @contextmanager
     def attached(self, worker: Worker) -> Iterator[bool]:
         """Around one connection of the stream.  It waits for all partitions, and gives False if it is interrupted."""
-        self._position, session = None, state.unique_id()
+        self._position, self._furthest, session = None, None, state.unique_id()
         try:
             yield self._attach_all(worker, session)
         except Unavailable:
@@ -67,7 +70,7 @@ class Dispatcher:
         deadline = time.monotonic() + PATIENCE_SECONDS
         while (number := len(self._couriers)) < count and not (worker.stopping or worker.paused):
             try:
-                receiver, serial = self._exchange.attach(number, self._system, session)
+                receiver, (serial, reached) = self._exchange.attach(number, self._system, session)
             except Unavailable as error:
                 if time.monotonic() > deadline:  # it does not back off, since that would delay a failover
                     worker.failed(_about(number, error))
@@ -76,7 +79,10 @@ class Dispatcher:
                 worker.sleep(WAKE / 4)
             else:
                 expected = safe[number] if number < len(safe) else 0
-                self._couriers.append(_Courier(number, receiver, session, serial, expected))
+                self._couriers.append(_Courier(number, receiver, session, serial, expected, self._cuts))
+                if serial > expected and reached is not None:
+                    self._furthest = reached if self._furthest is None else max(self._furthest, reached)
+                    self._cuts.after_page(self._system, is_even=False)
         return len(self._couriers) == count
 
     def dispatch(self, page: Page, read_until: float | None, worker: Worker) -> Page:
@@ -84,8 +90,10 @@ class Dispatcher:
         if page.position is not None:
             self._position = codec.unpack(codec.pack(page.position))  # the connector may reuse its own
         own, shares = self._divide(page.events)
+        self._cuts.before_page(self._system, sum(map(len, shares)), worker)
         for courier, events in zip(self._couriers, shares, strict=True):
             courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, worker)
+        self._cuts.after_page(self._system, is_even=self._has_passed_all(page) and not page.unfinished)
         if not page.acknowledges:
             return dataclasses.replace(page, events=own, position=None)
         for courier in self._couriers:
@@ -94,6 +102,15 @@ class Dispatcher:
         if serials != self._rows.get(state.DISPATCHED + self._system):
             self._rows.put(state.DISPATCHED + self._system, serials)
         return dataclasses.replace(page, events=own, position=self._position)
+
+    def _has_passed_all(self, page: Page) -> bool:
+        """Whether the stream has brought again all that any partition had got through an earlier connection."""
+        if self._furthest is not None:
+            has_caught_up = not page.events if page.backlog is None else not page.backlog.size
+            version = page.events[-1].version if page.events else None
+            if has_caught_up or (version is not None and version >= self._furthest):
+                self._furthest = None
+        return self._furthest is None
 
     def _divide(self, events: list[Event]) -> tuple[list[Event], list[list[Event]]]:
         """(the main hub's events, each partition's), all in their order."""
@@ -129,9 +146,9 @@ def _about(partition: int, error: Exception) -> Unavailable:
 class _Courier:
     """A thread that hands one partition its parcels, in order."""
 
-    def __init__(self, number: int, receiver: Receiver, session: str, serial: int, expected: int) -> None:
+    def __init__(self, number: int, receiver: Receiver, session: str, serial: int, expected: int, cuts: Cuts) -> None:
         """`serial` is the partition's, and `expected` the one that it had confirmed."""
-        self._number, self._receiver, self._session = number, receiver, session
+        self._number, self._receiver, self._session, self._cuts = number, receiver, session, cuts
         self.serial = max(serial, expected)  # of the last parcel that was sent
         self._has_lost_events = serial < expected
         self._parcels: queue.SimpleQueue[Parcel | None] = queue.SimpleQueue()
@@ -150,6 +167,7 @@ class _Courier:
             self.serial = max(self.serial + 1, time.time_ns() // 1000)  # above those of a session that was cut short
         with self._changed:
             self._waiting += 1
+        self._cuts.count_parcels(1)
         self._parcels.put(Parcel(page, self.serial, read_until))
 
     def wait(self, worker: Worker, *, until_empty: bool) -> None:
@@ -166,14 +184,18 @@ class _Courier:
         self._parcels.put(None)
 
     def _run(self) -> None:
-        while (parcel := self._parcels.get()) is not None and self._error is None and not self._is_stopped:
-            error = None
+        while (parcel := self._parcels.get()) is not None:
             try:
-                is_stored = self._receiver.offer(self._session, parcel)
-                while not (is_stored or self._is_stopped):
-                    is_stored = self._receiver.wait(self._session)
-            except Exception as failure:
-                error = failure
+                if self._error is None and not self._is_stopped:
+                    self._hand_over(parcel)
+            except Exception as error:
+                self._error = error
             with self._changed:
-                self._waiting, self._error = self._waiting - 1, error
+                self._waiting -= 1
                 self._changed.notify_all()
+            self._cuts.count_parcels(-1)
+
+    def _hand_over(self, parcel: Parcel) -> None:
+        is_stored = self._receiver.offer(self._session, parcel)
+        while not (is_stored or self._is_stopped):
+            is_stored = self._receiver.wait(self._session)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-from typing import NamedTuple, Protocol
+from collections.abc import Callable
+from typing import Any, NamedTuple, Protocol
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.partitions.parcels import Parcel
@@ -14,8 +15,11 @@ WAIT_SECONDS = 1.0  # for which one call waits, so that a long page is told from
 class Receiver(Protocol):
     """An inlet as the main hub sees it.  All methods raise Unavailable."""
 
-    def attach(self, session: str) -> int:
-        """Begin a connection of the stream, which ends any other.  Returns the serial of the last stored parcel."""
+    def attach(self, session: str) -> tuple[int, Any]:
+        """Begin a connection of the stream, which ends any other.
+
+        Returns the serial of the last stored parcel, and the version of the last event that may be stored.
+        """
 
     def offer(self, session: str, parcel: Parcel) -> bool:
         """Hand over the next parcel, and `wait` for it."""
@@ -32,16 +36,17 @@ class Offer(NamedTuple):
 class Inlet:
     """The partition's thread calls `take`, and then `finish`."""
 
-    def __init__(self, serial: int) -> None:
+    def __init__(self, progress: Callable[[], tuple[int, Any]]) -> None:
+        """`progress` gives the result of `attach`."""
         self._changed = threading.Condition()
-        self._serial, self._session = serial, ""
+        self._progress, self._session = progress, ""
         self._offer: Offer | None = None  # until it is finished
         self._is_taken = self._is_closed = False
         self._error = ""  # why the session cannot go on
 
     # -- for the main hub
 
-    def attach(self, session: str) -> int:
+    def attach(self, session: str) -> tuple[int, Any]:
         with self._changed:
             if not self._is_taken:
                 self._offer = None
@@ -49,7 +54,7 @@ class Inlet:
                 raise Unavailable("It is still storing a page.")
             self._session, self._error = session, ""
             self._check(session)
-            return self._serial
+            return self._progress()
 
     def offer(self, session: str, parcel: Parcel) -> bool:
         with self._changed:
@@ -82,8 +87,6 @@ class Inlet:
     def finish(self, error: str = "") -> None:
         """The parcel that was taken is stored, unless there is an `error`."""
         with self._changed:
-            if self._offer is not None and not error:
-                self._serial = self._offer.parcel.serial
             self._offer, self._is_taken, self._error = None, False, error
             self._changed.notify_all()
 

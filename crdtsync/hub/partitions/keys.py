@@ -6,6 +6,8 @@ import dataclasses
 import math
 from collections.abc import Iterator, Sequence
 
+from xxhash import xxh3_64_hexdigest
+
 from crdtsync.hub import codec, compiled
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
@@ -56,7 +58,7 @@ class Splitter:
         if self._columns is None:
             return ()
         lane = compiled.native.Lane(self._columns)
-        compiled.native.Express(codec.COMPILED, PackedEvent, {"": lane}, None).find_keys(events, math.inf)
+        compiled.native.Express(codec.COMPILED, PackedEvent, {"": lane}, xxh3_64_hexdigest).find_keys(events, math.inf)
         keys: list[str] = lane.keys
         return keys
 

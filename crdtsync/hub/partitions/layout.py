@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 import math
+from contextlib import closing
 
 from msgspec.structs import replace
 
 from crdtsync.hub import state
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.shares import partition_of
 from crdtsync.hub.spec import Flow, HubConfig
 
@@ -90,3 +92,20 @@ def partitioned_readers(config: HubConfig, system: str) -> list[Flow]:
     if config.file is None or config.partition is not None:
         return []
     return [flow for flow in config.file.flows_of(system) if flow.inbound and flow.entity not in config.entities]
+
+
+def joint_flows(config: HubConfig, system: str) -> list[Flow]:
+    """The flows into a system that all partitions write in one transaction.  `config` is any hub's part."""
+    if (file := config.file) is None or not _has_transactions(file, system):
+        return []
+    readers = (flow for flow in file.flows if flow.inbound and file.entities[flow.entity].is_partitioned)
+    entities = {flow.entity for flow in readers if _has_transactions(file, flow.system)}
+    writers = [flow for flow in file.flows_of(system) if flow.outbound and flow.entity in entities and flow.atomic]
+    return [
+        flow for flow in writers if flow.deliver == "state" and not (flow.dry_run or flow.rate or flow.tier == "batch")
+    ]
+
+
+def _has_transactions(config: HubConfig, system: str) -> bool:
+    with closing(new_connector(config, system)) as connector:
+        return connector.can("transaction")

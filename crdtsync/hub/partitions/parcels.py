@@ -7,7 +7,6 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Backlog, Gap, Page
 from crdtsync.hub.packed import event_from_row, event_row
 
@@ -18,27 +17,24 @@ class Parcel:
     serial: int  # of the last parcel with events or gaps that the partition has got, this one included
     read_until: float | None  # every change that the system made before this time is in it, or in an earlier one
 
-    def pack(self) -> bytes:
-        """The time becomes an age, since the clocks of two machines differ."""
+    def as_row(self) -> dict[str, Any]:
+        """For `codec.pack`.  The time becomes an age, since the clocks of two machines differ."""
         page = self.page
-        return codec.pack(
-            {
-                "events": list(map(event_row, page.events)),
-                "position": page.position,
-                "rescan": page.rescan,
-                "gaps": [dataclasses.astuple(gap) for gap in page.gaps],
-                "backlog": page.backlog and dataclasses.astuple(page.backlog),
-                "blocked": None if page.blocked is None else dict(page.blocked),
-                "acknowledges": page.acknowledges,
-                "unfinished": page.unfinished,
-                "serial": self.serial,
-                "age": None if self.read_until is None else time.time() - self.read_until,
-            }
-        )
+        return {
+            "events": list(map(event_row, page.events)),
+            "position": page.position,
+            "rescan": page.rescan,
+            "gaps": [dataclasses.astuple(gap) for gap in page.gaps],
+            "backlog": page.backlog and dataclasses.astuple(page.backlog),
+            "blocked": None if page.blocked is None else dict(page.blocked),
+            "acknowledges": page.acknowledges,
+            "unfinished": page.unfinished,
+            "serial": self.serial,
+            "age": None if self.read_until is None else time.time() - self.read_until,
+        }
 
     @staticmethod
-    def unpack(packed: bytes) -> Parcel:
-        row: dict[str, Any] = codec.unpack(packed)
+    def from_row(row: dict[str, Any]) -> Parcel:
         page = Page(
             events=list(map(event_from_row, row["events"])),
             position=row["position"],

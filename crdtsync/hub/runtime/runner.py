@@ -23,6 +23,7 @@ from crdtsync.hub.outbound.actions.delivery import ActionDelivery
 from crdtsync.hub.outbound.actions.starts import note_starts
 from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
 from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.outbound.ordered.joint import JointWriter
 from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
@@ -241,13 +242,15 @@ class Hub:
         states = [route for route in routes if route.flow.deliver == "state"]
         with closing(new_connector(pipeline.config, role)) as connector:
             ordered = [route for route in states if connector.can("transaction") and not route.flow.dry_run]
-        database = DatabaseWriters(pipeline, ordered, source)
+        database = DatabaseWriters(pipeline, ordered, source, self._exchange)
         deliveries: dict[str, Delivery] = {}
         for route in states:
             kind = ActionDelivery if is_action(pipeline.config, route.flow) else Delivery
             deliveries[route.flow.name] = database.members.get(route.flow.name) or kind(pipeline, route, source)
         workers = [*source.workers.values(), *database.workers, *(delivery.worker for delivery in deliveries.values())]
         workers += [ChangeDelivery(pipeline, route).worker for route in routes if route.flow.deliver == "changes"]
+        if self.partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
+            workers.append(JointWriter(pipeline, self.partitions.exchange, role, joint).worker)
         verifier = Verifier(pipeline, role, source, deliveries, pipeline.budget)
         return with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
 

@@ -10,7 +10,8 @@ from prometheus_client.core import HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from crdtsync.hub.logs.stats import BOUNDS, Totals
-from crdtsync.hub.operations.status import FAILING, status
+from crdtsync.hub.operations.health import FAILING
+from crdtsync.hub.operations.status import status
 from crdtsync.web.metrics import definitions
 from crdtsync.web.metrics.collector import simple_families
 from crdtsync.web.metrics.definitions import COUNTER, GAUGE

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub import state
+from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Event, Gap, Page
 from crdtsync.hub.operations import actions, description, status, verify, why
 from crdtsync.hub.operations.partitions import partition_state
@@ -155,6 +155,6 @@ def test_a_service_writes_to_the_bucket_of_the_record(systems, hub, caplog):
 def test_a_parcel_crosses_processes_whole(form):
     event = Event("items", {"id": 1, "name": b"\x00"}, version=2**70, time=1.5, own=True, aliases=[], transaction="t")
     page = Page([form(event)], {"lsn": 7}, gaps=[Gap("why", "restored")], blocked={"flow": "why"}, unfinished=True)
-    parcel = Parcel.unpack(Parcel(page, 9, None).pack())
+    parcel = Parcel.from_row(codec.unpack(codec.pack(Parcel(page, 9, None).as_row())))
     assert parcel == Parcel(page, 9, None)
     assert parcel.page.events == [event]

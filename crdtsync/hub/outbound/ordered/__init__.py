@@ -4,6 +4,7 @@
 |---------------|------------------------------------------------------------------------------|
 | `writers`     | the threads of a system, and what they do when a table or the database fails |
 | `group`       | the flows that are written together, turn by turn                            |
+| `joint`       | one transaction for all partitions, in the main hub                          |
 | `member`      | one flow's position, requests and stages                                     |
 | `finder`      | what is due in a turn                                                        |
 | `pieces`      | divides that if it is too large for one transaction                          |

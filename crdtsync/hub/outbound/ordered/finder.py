@@ -9,6 +9,7 @@ changes would hold up their new ones.  So such flows have a window of their own 
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Mapping
 
@@ -28,6 +29,7 @@ class Finder:
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
+        self.takes_all = False  # of a backlog, as far as one transaction can
         self._ends: dict[str, Ends] = {}  # of the change log, by entity
         self._open_spans: dict[str, float] = {}  # that are still awaited, by entity
         self._open_since: dict[float, float] = {}  # by when a span began, since when it is known to be open
@@ -80,7 +82,7 @@ class Finder:
         """Returns whether more changes are waiting."""
         if not dues:
             return False
-        window = self._share_out(dues, None)
+        window = self._share_out(dues, sys.maxsize if self.takes_all else None)
         while window.spans > 1 and len(pieces_of(self._pipeline.state.rows, dues)) > 1:
             window = self._share_out(dues, max(window.changes // 4, 1))
         overtaken = [member for member in dues if window.has_lost_its_place(member.flow.name)]

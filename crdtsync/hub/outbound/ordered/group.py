@@ -6,7 +6,8 @@ import logging
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 from crdtsync.hub import state
 from crdtsync.hub.config.partitions import related_tables
@@ -20,8 +21,9 @@ from crdtsync.hub.outbound.ordered.pieces import Piece, pieces_of
 from crdtsync.hub.outbound.ordered.retries import Retries
 from crdtsync.hub.outbound.ordered.tables import Tables
 from crdtsync.hub.outbound.ordered.transaction import Part, Transaction
+from crdtsync.hub.partitions.seat import JointConnector, Round, Seat
 from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -43,6 +45,8 @@ class Group:
         self.entities = {member.flow.entity for member in members}
         self.committed = threading.Event()  # set when a two-way flow may have something to do
         self.active: list[Member] = []  # those of the last turn
+        self.seat: Seat | None = None  # in a partition, while the main hub's rounds decide when it writes
+        self._round: Round | None = None
 
     def forget(self) -> None:
         """Give up all that is not committed.  Call it before another thread takes over one of the flows."""
@@ -65,12 +69,32 @@ class Group:
         """Deliver what is due in those of the flows that may write.  Returns whether to go on at once."""
         self.committed.clear()
         self._choose(candidates)
+        if self.seat is not None:
+            self._take_part(self.seat, candidates)
+            return True
         if not self.active:
             return False
         if "critical" not in self._tiers:
             self._worker.yield_to_critical()
+        return self._deliver_from(self.active)
+
+    def _take_part(self, seat: Seat, candidates: Sequence[Member]) -> None:
+        """Wait for a round, and deliver in it those flows that all partitions may write."""
+        round = self._round = seat.sit({member.flow.name: member in self.active for member in candidates}, WAKE)
+        if round is None:
+            return
+        self._finder.takes_all = True
+        try:
+            if members := [member for member in self.active if member.flow.name in round.flows]:
+                self._go_on()
+                self._deliver_from(members)
+        finally:
+            round.leave()
+            self._round = None
+
+    def _deliver_from(self, members: Sequence[Member]) -> bool:
         asked, is_time = time.time(), not self.is_resting
-        active = {member.flow.name: member for member in self.active}
+        active = {member.flow.name: member for member in members}
         dues = {active[flow]: Due() for flow in self._read_tables().order if flow in active}
         more = self._deliver_due(dues, takes_changes=is_time)
         self._commit(dues, asked)
@@ -83,7 +107,7 @@ class Group:
         if is_time and "batch" in self._tiers and all(due.is_all for due in dues.values()):
             self._next_batch = time.monotonic() + self._every
         is_busy = more or self._retries.is_busy or any(member.is_busy for member in dues)
-        if not is_busy and self._tiers == {"normal"} and any(due.keys for due in dues.values()):
+        if not (is_busy or self.seat) and self._tiers == {"normal"} and any(due.keys for due in dues.values()):
             self._worker.sleep(LINGER)
         return is_busy
 
@@ -178,6 +202,8 @@ class Group:
             pieces = pieces_of(rows, dues)
             if len(pieces) == 1 and not renaming:
                 first = self._begin(dues, pieces[0])
+        if self._round is not None:
+            self._round.planned()
         for member in renaming:
             member.move_rows(dues[member])
         if more and not self._worker.failures:
@@ -185,6 +211,8 @@ class Group:
             self._pipeline.behind.update(flow.name for flow in critical if not flow.rate)
         for piece in pieces_of(rows, dues) if renaming else pieces:
             self._deliver(dues, piece, first)
+        if self._round is not None:
+            self._round.leave()
         return more
 
     def _transaction(self, dues: Dues, attempts: Mapping[str, Counter[str]] | None = None) -> Transaction:
@@ -227,7 +255,8 @@ class Group:
 
     def _write(self, transaction: Transaction) -> tuple[dict[str, list[str]], float]:
         """Write and confirm.  Returns the keys to try again by flow, and the seconds to wait before."""
-        transaction.write(lambda: self._worker.connector)
+        with self._joining_the_round(transaction):
+            transaction.write(lambda: self._worker.connector)
         again, delay = dict[str, list[str]](), 0.0
         for flow, part in transaction.parts.items():
             if part.items:
@@ -242,6 +271,19 @@ class Group:
         if time.monotonic() > self._tables_read_at + age_max:
             self._tables = None
         return again, delay
+
+    @contextmanager
+    def _joining_the_round(self, transaction: Transaction) -> Iterator[None]:
+        """Only the first transaction of a turn can."""
+        round = self._round
+        if round is not None and any(part.items for part in transaction.parts.values()):
+            self._worker.stand_in = JointConnector(self._worker.connector, round)
+        try:
+            yield
+        finally:
+            self._worker.stand_in = None
+            if round is not None:
+                round.leave()
 
     def _commit(self, dues: Dues, asked: float) -> None:
         if advanced := {member: due.share for member, due in dues.items() if due.share and due.share.pages}:

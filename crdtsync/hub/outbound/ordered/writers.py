@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 
 from crdtsync import errors
 from crdtsync.hub import state
@@ -20,6 +20,9 @@ from crdtsync.hub.logs.change_log import ends_prefix
 from crdtsync.hub.outbound.delivery import Interrupted
 from crdtsync.hub.outbound.ordered.group import Group
 from crdtsync.hub.outbound.ordered.member import FlowUnavailable, Member
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.layout import joint_flows
+from crdtsync.hub.partitions.seat import Seat
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.worker import WAKE, Worker
@@ -27,22 +30,31 @@ from crdtsync.hub.worker import WAKE, Worker
 FAILURES_MAX = 3  # of one flow in a row; fewer may be a deadlock or a lost connection
 SLOW_SECONDS = 5.0  # a failure that took so long, as on a locked table, sets the flow apart at once
 BLAMED_PAUSE_MAX = 1.0  # s for which the others wait with a flow that has failed
+JOINT = object()  # the pace of a partition's flows that are written in the main hub's rounds
 
 
 class DatabaseWriters:
     """`members` are by flow.  `workers` are the threads beside the flows' own."""
 
-    def __init__(self, pipeline: Pipeline, routes: Sequence[Route], source: Source) -> None:
+    def __init__(
+        self, pipeline: Pipeline, routes: Sequence[Route], source: Source, exchange: Exchange | None = None
+    ) -> None:
+        """It needs the `exchange` if the file has partitions."""
         self._pipeline = pipeline
         self.members = {route.flow.name: Member(pipeline, route, source, self._run_flow) for route in routes}
         everyone = list(self.members.values())
         self._alone = {member: Group(pipeline, member.worker, [member], everyone) for member in everyone}
         groups: dict[object, list[Member]] = defaultdict(list)
+        joint = {flow.name for flow in joint_flows(pipeline.config, routes[0].flow.system)} if routes else set()
         for member in everyone:
-            groups[_pace(member.flow)].append(member)
+            groups[JOINT if member.flow.name in joint else _pace(member.flow)].append(member)
+        self._exchange, self._joint = exchange, groups.get(JOINT, [])
         shared = [members for members in groups.values() if len(members) > 1]
         self._sharing = {member for members in shared for member in members}
-        self.workers = [_SharedWriter(pipeline, members, everyone).worker for members in shared]
+        self.workers = [
+            _SharedWriter(pipeline, members, everyone, exchange if members is self._joint else None).worker
+            for members in shared
+        ]
 
     def _run_flow(self, member: Member) -> None:
         worker, is_sharing = member.worker, member in self._sharing
@@ -56,7 +68,9 @@ class DatabaseWriters:
             has_recovered = is_sharing and not worker.failures
             return None if worker.paused or has_recovered else [member]
 
-        _follow(self._pipeline, worker, self._alone[member], candidates)
+        _follow(
+            self._pipeline, worker, self._alone[member], candidates, self._exchange if [member] == self._joint else None
+        )
         if is_sharing and not worker.failures:
             worker.disconnect()
             member.is_apart = False
@@ -68,12 +82,22 @@ def _pace(flow: Flow) -> object:
     return flow.every if flow.tier == "batch" else None
 
 
-def _follow(pipeline: Pipeline, worker: Worker, group: Group, candidates: Callable[[], list[Member] | None]) -> None:
-    """Take turns until there are no `candidates`."""
+def _follow(
+    pipeline: Pipeline,
+    worker: Worker,
+    group: Group,
+    candidates: Callable[[], list[Member] | None],
+    exchange: Exchange | None,
+) -> None:
+    """Take turns until there are no `candidates`.  With an `exchange`, those are the main hub's rounds."""
     store, entities = pipeline.state, group.entities
     prefix = ends_prefix(min(entities)) if len(entities) == 1 else state.SEGMENTS
     try:
-        with suppress(Interrupted), closing(store.node.watch(prefix, bucket=store.name, values=False)) as watcher:
+        with (
+            _seated(group, worker, exchange),
+            suppress(Interrupted),
+            closing(store.node.watch(prefix, bucket=store.name, values=False)) as watcher,
+        ):
             while not worker.stopping and (members := candidates()) is not None:
                 while watcher.next(timeout=0) is not None:
                     pass
@@ -92,10 +116,21 @@ def _follow(pipeline: Pipeline, worker: Worker, group: Group, candidates: Callab
         group.forget()
 
 
+def _seated(group: Group, worker: Worker, exchange: Exchange | None) -> AbstractContextManager[None]:
+    partition = worker.pipeline.config.partition
+    if exchange is None or partition is None:
+        return nullcontext()
+    group.seat = Seat(lambda: worker.stopping)
+    return exchange.serving(partition, worker.system, group.seat)
+
+
 class _SharedWriter:
     """Its failures are shown as those of the flows."""
 
-    def __init__(self, pipeline: Pipeline, members: list[Member], everyone: list[Member]) -> None:
+    def __init__(
+        self, pipeline: Pipeline, members: list[Member], everyone: list[Member], exchange: Exchange | None
+    ) -> None:
+        self._exchange = exchange
         self._pipeline, self._members = pipeline, {member.flow.name: member for member in members}
         first = members[0].flow
         self.worker = Worker(pipeline, f"writer/{first.system}/{first.name}", self._run, first.system)
@@ -114,7 +149,7 @@ class _SharedWriter:
 
     def _run(self, worker: Worker) -> None:
         try:
-            _follow(self._pipeline, worker, self._group, self._candidates)
+            _follow(self._pipeline, worker, self._group, self._candidates, self._exchange)
         except errors.Closed:
             raise
         except Exception as error:

@@ -1,0 +1,85 @@
+"""Holds the main hub's streams at a *cut*: a moment at which all partitions have the same whole transactions."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from crdtsync.hub.worker import WAKE, Worker
+
+OPEN_SECONDS = 30.0  # for which the rest of a source's transaction is awaited
+EVENTS_AHEAD = 15_000  # of a round in progress, so that the next can still take all that is due
+
+
+class Cuts:
+    """Dispatchers call `dispatching` and `stored`, and joint writers the rest."""
+
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+        self._uneven: set[str] = set()  # the systems of which some partition has more than another
+        self._parcels = 0  # that are on their way
+        self._holders = 0  # writers that wait for a cut, or plan at it
+        self._since_cut = Counter[str]()  # by the system that is written to, the events that have come since
+        self._in_round: set[str] = set()
+
+    # -- for dispatchers
+
+    def before_page(self, system: str, events: int, worker: Worker) -> None:
+        """Wait while the stream is held.  Call `after_page` in any case."""
+        with self._changed:
+            while system not in self._uneven and self._is_held() and not worker.stopping:
+                self._changed.wait(WAKE)
+            self._uneven.add(system)
+            self._since_cut.update(dict.fromkeys(self._since_cut, events))
+            self._changed.notify_all()
+
+    def _is_held(self) -> bool:
+        return self._holders > 0 or any(self._since_cut[target] > EVENTS_AHEAD for target in self._in_round)
+
+    def after_page(self, system: str, *, is_even: bool) -> None:
+        """`is_even`: all partitions have been sent the same whole transactions."""
+        with self._changed:
+            if is_even:
+                self._uneven.discard(system)
+            else:
+                self._uneven.add(system)
+            self._changed.notify_all()
+
+    def count_parcels(self, change: int) -> None:
+        with self._changed:
+            self._parcels += change
+            self._changed.notify_all()
+
+    # -- for writers
+
+    def wait_for_events(self, target: str, timeout: float) -> None:
+        with self._changed:
+            self._since_cut[target] += 0
+            self._changed.wait_for(lambda: self._since_cut[target], timeout)
+
+    @contextmanager
+    def round(self, target: str, sources: set[str], worker: Worker) -> Iterator[Callable[[], None]]:
+        """Wait for a cut in the streams of `sources`.  They stay there until the given function is called."""
+        is_holding, deadline = True, time.monotonic() + OPEN_SECONDS
+
+        def release() -> None:
+            nonlocal is_holding
+            with self._changed:
+                self._holders, is_holding = self._holders - is_holding, False
+                self._changed.notify_all()
+
+        with self._changed:
+            self._holders += 1
+            while (self._uneven & sources or self._parcels) and time.monotonic() < deadline and not worker.stopping:
+                self._changed.wait(WAKE)
+            self._since_cut[target] = 0
+            self._in_round.add(target)
+        try:
+            yield release
+        finally:
+            with self._changed:
+                self._in_round.discard(target)
+                release()
