@@ -15,11 +15,12 @@ EVENTS_AHEAD = 15_000  # of a round in progress, so that the next can still take
 
 
 class Cuts:
-    """Dispatchers call `dispatching` and `stored`, and joint writers the rest."""
+    """A stream is *uneven* while its partitions may have different parts of it, or half a transaction."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._uneven: set[str] = set()  # the systems of which some partition has more than another
+        self._uneven: dict[str, float] = {}  # by system, since when
+        self._interrupted: set[str] = set()  # the systems that stay uneven until they are attached again
         self._parcels = 0  # that are on their way
         self._holders = 0  # writers that wait for a cut, or plan at it
         self._since_cut = Counter[str]()  # by the system that is written to, the events that have come since
@@ -28,11 +29,11 @@ class Cuts:
     # -- for dispatchers
 
     def before_page(self, system: str, events: int, worker: Worker) -> None:
-        """Wait while the stream is held.  Call `after_page` in any case."""
+        """Wait while the stream is held."""
         with self._changed:
             while system not in self._uneven and self._is_held() and not worker.stopping:
                 self._changed.wait(WAKE)
-            self._uneven.add(system)
+            self._uneven.setdefault(system, time.monotonic())
             self._since_cut.update(dict.fromkeys(self._since_cut, events))
             self._changed.notify_all()
 
@@ -42,11 +43,21 @@ class Cuts:
     def after_page(self, system: str, *, is_even: bool) -> None:
         """`is_even`: all partitions have been sent the same whole transactions."""
         with self._changed:
-            if is_even:
-                self._uneven.discard(system)
-            else:
-                self._uneven.add(system)
+            if is_even and system not in self._interrupted:
+                self._uneven.pop(system, None)
             self._changed.notify_all()
+
+    def interrupt(self, system: str) -> None:
+        """A partition may have missed a parcel, or it is not known what they have."""
+        with self._changed:
+            self._interrupted.add(system)
+            self._uneven.setdefault(system, time.monotonic())
+
+    def attached(self, system: str, *, is_even: bool) -> None:
+        with self._changed:
+            self.interrupt(system)
+            self._interrupted.discard(system)
+            self.after_page(system, is_even=is_even)
 
     def count_parcels(self, change: int) -> None:
         with self._changed:
@@ -59,6 +70,10 @@ class Cuts:
         with self._changed:
             self._since_cut[target] += 0
             self._changed.wait_for(lambda: self._since_cut[target], timeout)
+
+    def _awaits_any(self, sources: set[str]) -> bool:
+        now = time.monotonic()
+        return any(system in sources and now < since + OPEN_SECONDS for system, since in self._uneven.items())
 
     @contextmanager
     def round(self, target: str, sources: set[str], worker: Worker) -> Iterator[Callable[[], None]]:
@@ -73,7 +88,7 @@ class Cuts:
 
         with self._changed:
             self._holders += 1
-            while (self._uneven & sources or self._parcels) and time.monotonic() < deadline and not worker.stopping:
+            while (self._parcels or self._awaits_any(sources)) and time.monotonic() < deadline and not worker.stopping:
                 self._changed.wait(WAKE)
             self._since_cut[target] = 0
             self._in_round.add(target)

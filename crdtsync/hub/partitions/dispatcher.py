@@ -13,14 +13,13 @@ import dataclasses
 import queue
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Literal
 
 from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event, Gap, Page, Unavailable
-from crdtsync.hub.partitions.cuts import Cuts
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.inlet import Receiver
 from crdtsync.hub.partitions.keys import Splitter
@@ -31,6 +30,8 @@ from crdtsync.hub.worker import WAKE, Worker
 
 PARCELS_AHEAD = 4  # that may wait for a partition while the stream is read on
 PATIENCE_SECONDS = 10.0  # for which a partition may be starting or moving before that counts as a failure
+
+Stage = Literal["sent", "done", "dropped"]  # of a parcel
 
 
 class Dispatcher:
@@ -49,6 +50,7 @@ class Dispatcher:
         self._couriers: list[_Courier] = []
         self._position: Any = None  # the last that the stream has given
         self._cuts = exchange.cuts
+        self._cuts.interrupt(system)
         self._furthest: Any = None  # the last version that any partition had at the start, until it is read again
 
     @contextmanager
@@ -79,10 +81,11 @@ class Dispatcher:
                 worker.sleep(WAKE / 4)
             else:
                 expected = safe[number] if number < len(safe) else 0
-                self._couriers.append(_Courier(number, receiver, session, serial, expected, self._cuts))
+                self._couriers.append(_Courier(number, receiver, session, serial, expected, self._parcel_moved))
                 if serial > expected and reached is not None:
                     self._furthest = reached if self._furthest is None else max(self._furthest, reached)
-                    self._cuts.after_page(self._system, is_even=False)
+        if len(self._couriers) == count:
+            self._cuts.attached(self._system, is_even=self._furthest is None)
         return len(self._couriers) == count
 
     def dispatch(self, page: Page, read_until: float | None, worker: Worker) -> Page:
@@ -102,6 +105,11 @@ class Dispatcher:
         if serials != self._rows.get(state.DISPATCHED + self._system):
             self._rows.put(state.DISPATCHED + self._system, serials)
         return dataclasses.replace(page, events=own, position=self._position)
+
+    def _parcel_moved(self, stage: Stage) -> None:
+        if stage == "dropped":
+            self._cuts.interrupt(self._system)
+        self._cuts.count_parcels(1 if stage == "sent" else -1)
 
     def _has_passed_all(self, page: Page) -> bool:
         """Whether the stream has brought again all that any partition had got through an earlier connection."""
@@ -146,9 +154,11 @@ def _about(partition: int, error: Exception) -> Unavailable:
 class _Courier:
     """A thread that hands one partition its parcels, in order."""
 
-    def __init__(self, number: int, receiver: Receiver, session: str, serial: int, expected: int, cuts: Cuts) -> None:
+    def __init__(
+        self, number: int, receiver: Receiver, session: str, serial: int, expected: int, report: Callable[[Stage], None]
+    ) -> None:
         """`serial` is the partition's, and `expected` the one that it had confirmed."""
-        self._number, self._receiver, self._session, self._cuts = number, receiver, session, cuts
+        self._number, self._receiver, self._session, self._report = number, receiver, session, report
         self.serial = max(serial, expected)  # of the last parcel that was sent
         self._has_lost_events = serial < expected
         self._parcels: queue.SimpleQueue[Parcel | None] = queue.SimpleQueue()
@@ -167,7 +177,7 @@ class _Courier:
             self.serial = max(self.serial + 1, time.time_ns() // 1000)  # above those of a session that was cut short
         with self._changed:
             self._waiting += 1
-        self._cuts.count_parcels(1)
+        self._report("sent")
         self._parcels.put(Parcel(page, self.serial, read_until))
 
     def wait(self, worker: Worker, *, until_empty: bool) -> None:
@@ -190,10 +200,11 @@ class _Courier:
                     self._hand_over(parcel)
             except Exception as error:
                 self._error = error
+            is_doubtful = (self._error is not None or self._is_stopped) and bool(parcel.page.events)
+            self._report("dropped" if is_doubtful else "done")
             with self._changed:
                 self._waiting -= 1
                 self._changed.notify_all()
-            self._cuts.count_parcels(-1)
 
     def _hand_over(self, parcel: Parcel) -> None:
         is_stored = self._receiver.offer(self._session, parcel)

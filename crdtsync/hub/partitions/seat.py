@@ -18,9 +18,12 @@ from crdtsync.hub.spec import Flow
 
 
 class Request(NamedTuple):
-    """`working`: ask again.  `planned`: it has read its records.  `leave`: it has nothing for this transaction."""
+    """`working`: ask again.  `planned`: it has read its records.  `leave`: it has nothing for this transaction.
 
-    kind: Literal["working", "planned", "write", "commit", "abort", "leave"]
+    `abort` undoes the transaction because of a row, and `fail` because the partition cannot do its part.
+    """
+
+    kind: Literal["working", "planned", "write", "commit", "leave", "abort", "fail"]
     flow: str = ""
     writes: Sequence[Write] = ()
 
@@ -59,7 +62,7 @@ class Round:
     def planned(self) -> None:
         self.requests.put(Request("planned"))
 
-    def leave(self, kind: Literal["leave", "abort"] = "leave") -> None:
+    def leave(self, kind: Literal["leave", "abort", "fail"] = "leave") -> None:
         if not self.is_over:
             self.is_over = True
             self.requests.put(Request(kind))
@@ -107,6 +110,9 @@ class JointConnector(Connector):
         try:
             yield
             self._round.ask(Request("commit"))
+        except Unavailable:
+            self._round.leave("fail")
+            raise
         finally:
             self._is_joined = False
             self._round.leave("abort")
@@ -129,6 +135,7 @@ class Seat:
         self._flows: dict[str, bool] | None = None  # as the writer has last sat down, until a round begins
         self._round: Round | None = None
         self._is_new = False  # the writer has yet to take the round
+        self._is_closed = False
 
     # -- for the partition's writer
 
@@ -146,6 +153,8 @@ class Seat:
     def close(self) -> None:
         with self._changed:
             self._flows = self._round = None
+            self._is_closed = True
+            self._changed.notify_all()
 
     # -- for the main hub
 
@@ -153,7 +162,9 @@ class Seat:
         with self._changed:
             if self._round is not None:
                 self._end(Outcome("failed", "The main hub has started again."))
-            self._changed.wait_for(lambda: self._flows is not None, WAIT_SECONDS)
+            self._changed.wait_for(lambda: self._flows is not None or self._is_closed, WAIT_SECONDS)
+            if self._is_closed:
+                raise Unavailable("Its writer has stopped.")
             return self._flows
 
     def begin(self, round_id: str, flows: Collection[str]) -> Request:

@@ -88,8 +88,9 @@ class Group:
             if members := [member for member in self.active if member.flow.name in round.flows]:
                 self._go_on()
                 self._deliver_from(members)
-        finally:
             round.leave()
+        finally:
+            round.leave("fail")
             self._round = None
 
     def _deliver_from(self, members: Sequence[Member]) -> bool:
@@ -282,8 +283,8 @@ class Group:
             yield
         finally:
             self._worker.stand_in = None
-            if round is not None:
-                round.leave()
+        if round is not None:
+            round.leave()
 
     def _commit(self, dues: Dues, asked: float) -> None:
         if advanced := {member: due.share for member, due in dues.items() if due.share and due.share.pages}:

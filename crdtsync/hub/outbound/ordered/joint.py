@@ -6,6 +6,7 @@ go on, while the writer sends the partitions' batches through its own connection
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import ExitStack, suppress
@@ -14,6 +15,7 @@ from crdtsync import errors
 from crdtsync.hub import state
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
 from crdtsync.hub.outbound.writer import ITEM_ERRORS
+from crdtsync.hub.partitions.dispatcher import PATIENCE_SECONDS
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.seat import Outcome, Participant, Request
 from crdtsync.hub.pipeline import Pipeline
@@ -21,9 +23,11 @@ from crdtsync.hub.spec import Flow
 from crdtsync.hub.worker import WAKE, Worker
 from crdtsync.threads import ThreadPool
 
+ANOTHER_FAILED = "A partition could not do its part of the transaction."
+
 
 class JointWriter:
-    """Its failures are the partitions' to report and to back off from, as if they had written themselves."""
+    """The database's failures are the partitions' to report and to back off from, as if they had written."""
 
     def __init__(self, pipeline: Pipeline, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
         file = pipeline.config.file
@@ -38,14 +42,19 @@ class JointWriter:
 
     def _run(self, worker: Worker) -> None:
         with ThreadPool(max(self._partitions.values()), f"hub round/{self._system}") as pool:
+            deadline = time.monotonic() + PATIENCE_SECONDS
             while not worker.stopping:
                 try:
                     has_written = self._take_round(pool)
-                except Unavailable:
+                except Unavailable as error:
                     self._seats.clear()
+                    if time.monotonic() > deadline:  # it does not back off, since that would delay a failover
+                        worker.failed(Unavailable(f"A partition does not take part in transactions. {error}"))
+                        deadline = time.monotonic() + PATIENCE_SECONDS
                     worker.sleep(WAKE / 2)
                     continue
                 worker.succeeded()
+                deadline = time.monotonic() + PATIENCE_SECONDS
                 if not has_written:
                     self._exchange.cuts.wait_for_events(self._system, WAKE)
 
@@ -59,7 +68,7 @@ class JointWriter:
             self.worker.sleep(WAKE / 4)
             return False
         seats, round_id = [self._seats[number] for number in numbers], state.unique_id()
-        outcome = Outcome("failed", "Another partition could not take part in the transaction.")
+        outcome = Outcome("failed", ANOTHER_FAILED)
         with self._exchange.cuts.round(self._system, self._sources, self.worker) as release_streams:
             try:
                 planned = list(pool.map(lambda seat: self._plan(seat, round_id, flows), seats))
@@ -84,10 +93,13 @@ class JointWriter:
         return self._awaited(seat, round_id, seat.begin(round_id, flows)).kind == "planned"
 
     def _awaited(self, seat: Participant, round_id: str, request: Request) -> Request:
+        """Raises Unavailable if the partition has failed."""
         while request.kind == "working":
             if self.worker.stopping:
                 raise Unavailable("The main hub is stopping.")
             request = seat.answer(round_id, None)
+        if request.kind == "fail":
+            raise Unavailable(ANOTHER_FAILED)
         return request
 
     def _write(self, pool: ThreadPool, seats: list[Participant], round_id: str) -> tuple[Outcome, bool]:
