@@ -48,9 +48,10 @@ def transfers(a, b):
     def transfer():
         while not stop.wait(0.005):
             payer, *payees = chance.sample(range(1, ACCOUNTS + 1), 5)
+            amount = chance.randrange(1, 100_000)  # so that no balance returns while its echo is on the way
             a.run(
-                f"UPDATE accounts SET balance = balance - 4 WHERE id = {payer};"
-                f"UPDATE accounts SET balance = balance + 1 WHERE id IN {tuple(payees)}"
+                f"UPDATE accounts SET balance = balance - {4 * amount} WHERE id = {payer};"
+                f"UPDATE accounts SET balance = balance + {amount} WHERE id IN {tuple(payees)}"
             )
 
     def watch():
@@ -123,7 +124,7 @@ def test_a_refused_row_holds_up_no_other_partition(database, hub, constraint):
 @LONG
 @pytest.mark.parametrize("direction", ["out", "both"])
 def test_transactions_stay_whole_on_two_nodes(database, tmp_path, monkeypatch, direction):
-    monkeypatch.setattr(remote, "PIECE_BYTES", 700)
+    monkeypatch.setattr(remote, "PIECE_BYTES", 1500)
     a, b = bank(database)
     config = crdtsync.hub.parse(file(a, b, direction), tmp_path / "hub.toml")
     first, *others = buckets_by_partition(config)
