@@ -62,6 +62,9 @@ nav:
       - guide/hub-changes.md
       - guide/hub-derived.md
       - guide/hub-flink.md
+      - guide/hub-partitions.md
+      - guide/hub-workers.md
+      - guide/sizing.md
       - guide/hub-large-values.md
       - guide/connectors.md
       - guide/console.md

@@ -7,6 +7,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import Any
 
 # Upper bounds in seconds; a last bucket holds everything above.
 BOUNDS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.035, 0.05, 0.075, 0.1, 0.2, 0.35, 0.5, 1, 2, 5, 10, 30, 60, 300, 3600)
@@ -31,6 +32,20 @@ class Totals:
     conflicts: Counter[tuple[str, str]] = field(default_factory=Counter)  # (entity, kind)
     webhooks: Counter[tuple[str, int]] = field(default_factory=Counter)  # (system, HTTP status)
     latencies: dict[tuple[str, str], Histogram] = field(default_factory=dict)  # (flow, stage)
+
+    def as_row(self) -> list[Any]:
+        """For `codec.pack`.  It leaves out the webhooks."""
+        latencies = [(key, each.counts, each.total) for key, each in self.latencies.items()]
+        return [list(self.outcomes.items()), list(self.conflicts.items()), latencies]
+
+    def add_row(self, row: list[Any]) -> None:
+        """Add those of a partition."""
+        outcomes, conflicts, latencies = row
+        self.outcomes.update({tuple(key): count for key, count in outcomes})
+        self.conflicts.update({tuple(key): count for key, count in conflicts})
+        for (flow, stage), counts, total in latencies:
+            own = self.latencies.setdefault((flow, stage), Histogram())
+            own.counts, own.total = [a + b for a, b in zip(own.counts, counts, strict=True)], own.total + total
 
 
 class Stats:

@@ -7,9 +7,11 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync import errors
+from crdtsync.hub import codec
+from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations import actions, status, verify, why
 from crdtsync.hub.operations.partitions import answer, call_name
 from crdtsync.hub.partitions import layout
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("crdtsync.hub")
 
 LOOK_SECONDS = 0.2
+TOTALS_SECONDS = 1.0
+WORKER_MARK = "~worker-"  # in the name of a worker, after that of its node
 PLACING_SECONDS = 1.0
 GIVEN_UP_SECONDS = 10.0  # after which a partition runs again if its buckets have stayed
 # What a node that does not hold a partition may ask of this one.
@@ -40,6 +44,8 @@ OPERATIONS: dict[str, Callable[..., object]] = {
 
 
 class Running(Protocol):
+    def totals(self) -> Totals: ...
+
     def stop(self) -> None: ...
 
 
@@ -52,6 +58,8 @@ class PartitionHost:
         self.exchange = Exchange(node, config)
         bucket = config.hub.bucket
         self._answering = node.answer(call_name(bucket), lambda _, request: answer(node, bucket, OPERATIONS, request))
+        self._totals_call = f"hub/{bucket}/totals"
+        self._counting = node.answer(self._totals_call, lambda *_: codec.pack(self._own_totals()))
         self.hubs: dict[int, Running] = {}
         self._failures: dict[int, str] = {}
         self._given_up: dict[int, float] = {}  # by partition, the monotonic time until which it is not started
@@ -83,7 +91,20 @@ class PartitionHost:
         while self.hubs:
             self.hubs.popitem()[1].stop()
         self._answering.close()
+        self._counting.close()
         self.exchange.close()
+
+    def add_totals(self, totals: Totals) -> None:
+        """Add what the partitions have counted that run here, or in this node's workers if those answer."""
+        rows = self._own_totals()
+        for worker in (name for name in self._node.members() if name.startswith(self._node.name + WORKER_MARK)):
+            with suppress(errors.CrdtsyncError):
+                rows += codec.unpack(self._node.call(worker, self._totals_call, b"", timeout=TOTALS_SECONDS))
+        for row in rows:
+            totals.add_row(row)
+
+    def _own_totals(self) -> list[list[Any]]:
+        return [hub.totals().as_row() for hub in list(self.hubs.values())]
 
     def give_up(self, number: int) -> None:
         """Stop a partition just before its buckets are dropped, so that another node takes over at once."""

@@ -19,6 +19,7 @@ from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
 from crdtsync.hub.logs import heartbeats
+from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.outbound.actions.delivery import ActionDelivery
 from crdtsync.hub.outbound.actions.starts import note_starts
 from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
@@ -138,6 +139,13 @@ class Hub:
                 self._write_heartbeat()
             except (MembershipMisuse, StartingOver) as error:  # the other hubs take over after failover_after
                 log.info("The hub cannot record that it has stopped. %s", error.message)
+
+    def totals(self) -> Totals:
+        """What it has counted since its start, with the partitions on this node and its workers."""
+        totals = self.pipeline.stats.totals()
+        if self.partitions is not None:
+            self.partitions.add_totals(totals)
+        return totals
 
     def webhook_app(self) -> WebhookApp:
         """Return an ASGI application that receives this hub's webhooks.  Each event loop needs its own."""

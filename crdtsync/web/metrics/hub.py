@@ -160,7 +160,7 @@ METRICS = (
 
 class HubCollector(Collector):
     def __init__(self, hub: Hub) -> None:
-        self._pipeline = hub.pipeline
+        self._hub = hub
         self._tiers = {flow.name: flow.tier for flow in hub.config.flows}
 
     def describe(self) -> list[Metric]:
@@ -168,7 +168,7 @@ class HubCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yield the hub's metrics. Raises Closed."""
-        found, totals = status(self._pipeline.state), self._pipeline.stats.totals()
+        found, totals = status(self._hub.pipeline.state), self._hub.totals()
         # These start at 0, because Prometheus does not count the first sample of a series as an increase.
         zeros = {
             (row["name"], row["direction"], each): 0 for row in found["flows"] for each in OUTCOMES[row["direction"]]

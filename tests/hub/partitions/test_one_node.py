@@ -45,6 +45,7 @@ def test_each_record_is_stored_and_delivered_by_one_partition(systems, hub):
     systems["a"].delete("1", "items")
     until(lambda: names(systems["b"]) == names(systems["a"]))
     assert sorted(write.key for write in systems["b"].writes) == sorted([*KEYS, "31", "1"])
+    until(lambda: running.totals().outcomes["b.items", "out", "delivered"] == len(KEYS) + 2)
     for key in [*KEYS[1:], "31"]:
         buckets = [name for name in running.node.buckets() if f"item:{key}" in running.node.bucket(name)]
         assert buckets == [crdtsync.hub.bucket_of(running.config, "item", key)]

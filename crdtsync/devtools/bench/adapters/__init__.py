@@ -59,6 +59,7 @@ ADAPTERS = {
     "hub-verifying": ("crdtsync.devtools.bench.adapters.table_copies", "HubVerifying"),
     "hub-two-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWay"),
     "hub-two-workers": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWorkers"),
+    "hub-two-workers-apart": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWorkersApart"),
     "hub-pgbench": ("crdtsync.devtools.bench.adapters.bank", "HubBank"),
     "hub-mariadb": ("crdtsync.devtools.bench.adapters.mariadb", "HubFromMariaDB"),
     "postgres-replication": ("crdtsync.devtools.bench.adapters.table_copies", "LogicalReplication"),

@@ -191,7 +191,6 @@ class HubTwoWorkers(HubTwoWay):
     """The same in two processes."""
 
     title = "crdtsync hub, PostgreSQL to PostgreSQL, both flows two-way, two workers"
-    semantics = "as with one worker, but each partition writes its part of a transaction by itself"
     workers = 2
 
     def start(self) -> None:
@@ -203,3 +202,11 @@ class HubTwoWorkers(HubTwoWay):
     def _is_spread(self) -> bool:
         time.sleep(STATUS_SECONDS)
         return len({row["node"] for row in self.hub.status()["partitions"]} - {""}) == self.workers
+
+
+class HubTwoWorkersApart(HubTwoWorkers):
+    """The same without whole transactions."""
+
+    title = "crdtsync hub, PostgreSQL to PostgreSQL, both flows two-way, two workers that write by themselves"
+    semantics = "as with one worker, but each partition commits its part of a transaction by itself"
+    flow_settings = "atomic = false"

@@ -26,6 +26,8 @@ SCHEMAS_MAX = 1000  # whose translation is kept
 
 
 class Debezium(Connector):
+    serves_partitions = True
+
     class Settings(ClientSettings, kw_only=True):
         webhook_secret: Annotated[
             str | list[str], about("HTTP: the sink's Standard Webhooks secret. A list allows rotation.")

@@ -24,6 +24,8 @@ REJECTIONS = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE, K
 
 
 class Kafka(Connector):
+    serves_partitions = True
+
     class Settings(ClientSettings, kw_only=True):
         bootstrap_servers: Annotated[
             str, about("The brokers as `host:port`, separated by commas.", default="required")
