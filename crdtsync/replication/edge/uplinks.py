@@ -247,6 +247,7 @@ class Uplinks:
         elif uplink.reports.is_new(message):
             uplink.members = message.members or uplink.members
             self.ctx.replica.merge_members(message.members)
+            self._succession.complete_features(message.members)
             if message.members or message.grant:
                 self.replan()
             if uplink.link.number in self.open:
