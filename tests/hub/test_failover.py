@@ -1,7 +1,11 @@
 """Several nodes with one hub file."""
 
+import time
+
+import pytest
 import urllib3
 
+from crdtsync.hub.runtime.runner import Hub
 from tests.hub.helpers import flow, ready, system, until
 
 
@@ -52,3 +56,18 @@ def test_a_system_fails_over_to_the_majority_and_back(crdtsync_cluster, hub, sys
     erp.put("K", x=4)
     until(lambda: shop.get("K", "x") == 4)
     assert [write.changed for write in erp.writes] == [{"x": 2}]
+
+
+@pytest.mark.long
+def test_roles_that_are_slow_to_start_keep_running(crdtsync_cluster, hub, systems, monkeypatch):
+    start = Hub._workers
+
+    def slowly(self, role):
+        time.sleep(2)  # longer than failover_after
+        return start(self, role)
+
+    monkeypatch.setattr(Hub, "_workers", slowly)
+    nodes = list(crdtsync_cluster(2))
+    systems["erp"].put("K", x=1)
+    hub(text([node.name for node in nodes], [0, 1], [0, 1]), node=nodes[0])
+    until(lambda: systems["shop"].get("K", "x") == 1)

@@ -12,6 +12,7 @@ With leases:
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections.abc import Set
 from typing import Any, Protocol
@@ -57,18 +58,30 @@ def coordination_for(store: State, config: HubConfig) -> Coordination:
 
 
 class ByMajority:
-    """A term ends when this node has been silent for so long that another may have taken over, as after a freeze."""
+    """A term ends when the process has stood still for so long that another node may have taken over.
+
+    A thread of its own extends the terms.  If heartbeats did, roles that are slow to start would lapse again and again.
+    """
 
     def __init__(self, store: State, config: HubConfig) -> None:
         self.roles, self._store, self._seconds = Roles(store, config), store, config.hub.failover_after
         self._terms: dict[str, Term] = {}
-        self._token = 0
+        self._token, self._interval = 0, heartbeat_interval(config)
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="hub terms", daemon=True)
 
     def start(self) -> None:
-        pass
+        self._thread.start()
+
+    def _run(self) -> None:
+        while not self._stopping.wait(self._interval):
+            self._extend()
+
+    def _extend(self) -> None:
+        for term in list(self._terms.values()):
+            term.extend(math.inf if self.roles.alone else time.monotonic() + self._seconds)
 
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
-        now = time.monotonic()
         for role in self._terms.keys() - running - ending:
             self._terms.pop(role).end()
         lapsed = {role for role in running if self._terms[role].is_over}
@@ -78,8 +91,7 @@ class ByMajority:
         for role in wanted - running:
             self._token = token_after(self._token, self.roles.highest_token)
             self._terms[role] = Term(f"{self._hub_name()}/{role}", self._token)
-        for term in self._terms.values():
-            term.extend(math.inf if self.roles.alone else now + self._seconds)
+        self._extend()
         return {role: self._terms[role] for role in wanted}
 
     def _hub_name(self) -> str:
@@ -93,6 +105,9 @@ class ByMajority:
         return {}
 
     def stop(self) -> None:
+        self._stopping.set()
+        if self._thread.is_alive():
+            self._thread.join()
         for term in self._terms.values():
             term.end()
 
