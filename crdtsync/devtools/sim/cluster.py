@@ -21,6 +21,7 @@ from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.errors import BatchTooLarge
 from crdtsync.membership import leases
 from crdtsync.membership.clusters import restored_id
+from crdtsync.membership.placement import LOADING
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication.peers import STARTING_OVER, SUPERSEDED
 from crdtsync.storage.idempotency_table import Request
@@ -454,7 +455,15 @@ class Cluster:
         if pending := self._unready([node for node in members if not node.edge]) or self._replace_holders(members):
             return pending
         pending = self._unready([node for node in members if node.edge])
-        return pending or self.checkers.agreed([node.replica for node in members], collected)
+        return pending or self.checkers.agreed([node.replica for node in members], collected) or self._loading(members)
+
+    def _loading(self, nodes: list[SimNode]) -> str:
+        """Return "" unless a node still loads a bucket. `agreed` sees only the buckets that have been written to."""
+        for node in nodes:
+            for bucket in self.plan.buckets:
+                if node.replica.access(bucket) == LOADING and node.replica.may_write(bucket):
+                    return f"{bucket} is loading at {node.name}"
+        return ""
 
     def _unready(self, nodes: list[SimNode]) -> str:
         """Return "" if all these nodes accept writes and wait for nothing, else one that does not."""
