@@ -49,7 +49,7 @@ def in_partition(store: State, number: int, operation: Callable[..., T], /, *arg
     try:
         return operation(State(store.node, bucket), *arguments, **options)
     except errors.BucketNotHeld as error:
-        if not store.writer:  # a client has tried the holders itself
+        if not hasattr(store.node, "call"):  # a client has tried the holders itself
             raise
         failure: errors.CrdtsyncError = error
     request = codec.pack([number, operation.__name__, arguments, options])
