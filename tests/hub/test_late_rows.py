@@ -8,6 +8,7 @@ import itertools
 import random
 import time
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
@@ -327,6 +328,7 @@ def test_copies_that_exceed_a_row_are_divided(world):
 def test_which_files_let_only_one_side_of_a_partition_work(a, b, expected):
     text = "[entities.item]" + system("a", extra=a) + system("b", extra=b) + flow("a", "both") + flow("b", "both")
     assert concurrency.is_exclusive(parse(text)) == expected
+    assert concurrency.is_exclusive(replace(parse(text), partition=0))
 
 
 # -- random schedules
@@ -427,6 +429,7 @@ def test_hubs_settle_records_through_a_partition_unless_both_sides_can_run(
     cluster.heal()
     until(lambda: (first.roles, second.roles) == (["a", "b"], []) and not first.pipeline.is_apart)
     a.put("L", y=4)
-    until(lambda: b.get("L", "y") == 4 and is_one_row(cluster[1], "L"))
+    a.put("M", y=4)  # L may stay expanded: to a second writer, it can seem that both systems have created it
+    until(lambda: b.get("L", "y") == b.get("M", "y") == 4 and is_one_row(cluster[1], "M"))
     until(lambda: all(node.get("item:K") == {"x": 2, "y": 3} for node in cluster))
     assert a.get("K") == b.get("K") == {"id": "K", "x": 2, "y": 3}

@@ -26,6 +26,8 @@ def is_exclusive(config: HubConfig) -> bool:
     """Whether only one side of a partition can run systems or merge."""
     if config.hub.coordination != "majority":
         return True
+    if config.partition is not None:  # without leases, it moves only between the workers of one machine
+        return True
     lists = {
         tuple(system.nodes) if system.quorum or len(system.nodes) == 1 else () for system in config.systems.values()
     }
