@@ -180,7 +180,7 @@ class Remote:
     def client(self, nodes: Sequence[str] = ()) -> Client:
         """Connect to the first node that responds. Raises Unreachable, Denied or ConfigError."""
         addresses = [address_of(node) for node in nodes or self.nodes]
-        return self._connect([*addresses, *(each for node in nodes or self.nodes for each in _worker_sockets(node))])
+        return self._connect([*addresses, *(each for node in nodes or self.nodes for each in worker_sockets(node))])
 
     def one_client(self) -> Client:
         """Like `client`, but the client never fails over to another node."""
@@ -230,7 +230,7 @@ def _split_nodes(node: str) -> list[str]:
     return [node] if Path(node).is_dir() else [part.strip() for part in node.split(",") if part.strip()]
 
 
-def _worker_sockets(node: str) -> list[str]:
+def worker_sockets(node: str) -> list[str]:
     """Return the admin sockets of the workers in a data directory, which like the node's need no certificate."""
     found = Path(node, WORKERS_FOLDER).glob(f"[0-9]*/{ADMIN_SOCKET}") if Path(node).is_dir() else ()
     return [f"unix:{socket}" for socket in sorted(found)]

@@ -20,9 +20,10 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from crdtsync.daemon.settings.sources import Effective
+from crdtsync.errors import BucketLoading, StartingOver
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 from crdtsync.node.node import Node
 from crdtsync.node.resources import load_tls, named
@@ -34,10 +35,12 @@ if TYPE_CHECKING:
     from crdtsync.web.context import Context
 
 log = logging.getLogger("crdtsync.process")
+T = TypeVar("T")
 
 ADMIN_SOCKET = "admin.sock"
 HUB_GC_THRESHOLD = 200_000
 HUB_SWITCH_INTERVAL = 0.001
+RESYNC_POLL = 0.2  # seconds
 # Signals within this many seconds count as one: `timeout` signals both the process and its group, and launchers forward
 # signals that the terminal already sent to every process.
 DUPLICATE_SIGNAL_WINDOW = 0.2
@@ -234,7 +237,7 @@ def _run_hub(stack: ExitStack, node: Node, hub: HubConfig | None) -> Hub | None:
     from crdtsync.hub import run as run_hub
 
     tune_for_hub()
-    return stack.enter_context(run_hub(node, hub, places_partitions=False))
+    return stack.enter_context(after_resync(node, lambda: run_hub(node, hub, places_partitions=False)))
 
 
 def _run_with_workers(stack: ExitStack, node: Node, hub: HubConfig | None, workers: Setup) -> Hub | None:
@@ -246,6 +249,19 @@ def _run_with_workers(stack: ExitStack, node: Node, hub: HubConfig | None, worke
     stack.callback(supervisor.halt)
     supervisor.start(running.partitions.give_up if running is not None and running.partitions is not None else None)
     return running
+
+
+def after_resync(node: Node, start: Callable[[], T]) -> T:
+    """Call `start`, which writes, once the node can. Exiting instead would interrupt its full resync at every start."""
+    is_logged = False
+    while True:
+        with contextlib.suppress(StartingOver, BucketLoading):
+            if node.state != "starting_over":
+                return start()
+        if not is_logged:
+            log.warning("%s starts its hub when it has finished copying its data from the cluster", node.name)
+            is_logged = True
+        time.sleep(RESYNC_POLL)
 
 
 def tune_for_hub() -> None:

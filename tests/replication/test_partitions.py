@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from crdtsync.errors import MembershipMisuse, QuorumMissing, UnsupportedByMember
 from crdtsync.membership.placement import intersection, matches, normalized, subsumes
+from crdtsync.replication.peers import Link
 from crdtsync.storage.identity import Identity
 
 from .placed import contents, hold, join, leave, placed, restart, settle
@@ -90,3 +92,11 @@ def test_workers_have_no_vote_and_are_evicted_with_their_node():
     b.engine.evict("a", False, cluster.now)
     cluster.settle(b)
     cluster.until(lambda: members(c) == ["b", "c"])
+
+
+@pytest.mark.parametrize(("certificate", "is_accepted"), [("a", True), ("b", False), ("a~worker-2", False)])
+def test_only_its_nodes_certificate_is_valid_for_a_worker(certificate, is_accepted):
+    _, (c,) = placed(c=None)
+    link = Link(1, "127.0.0.1:1", False, 0.0, certificate)
+    hello = msgspec.structs.replace(c.engine.handshake._hello(), node="a~worker-2")
+    assert (c.engine.handshake._check_identity(link, hello) is None) == is_accepted

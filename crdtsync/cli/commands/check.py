@@ -18,11 +18,17 @@ INVALID = 5  # exit status: the data is corrupt
 def command(directory: Path, output: str) -> int:
     """Check the data directory of a stopped node for corruption.
 
-    Verifies every row, log entry and version vector in DIR, and changes nothing. Exit status 5 if the data is corrupt.
+    Verifies every row, log entry and version vector in DIR and its workers' directories, and changes nothing. Exit
+    status 5 if the data is corrupt.
     """
+    from crdtsync.daemon.workers.directory import WorkersDirectory
     from crdtsync.storage.integrity.check import check
 
     report = check(directory)
+    for store in WorkersDirectory(directory).stores():
+        theirs = check(store)
+        report.problems += [f"{store}: {problem}" for problem in theirs.problems]
+        report.notes += [f"{store}: {note}" for note in ("this worker's store was checked too.", *theirs.notes)]
     plain = {"ok": report.ok, "problems": report.problems, "notes": report.notes, "figures": report.figures}
     Printer(output).one(plain, report.lines())
     return 0 if report.ok else INVALID

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -21,15 +22,25 @@ def command(remote: Remote, directory: str | None, wait: float) -> None:
 
     Pass the data directory of a running or stopped node, or an admin address with --node. A running node keeps serving
     reads and writes, and continues if --wait runs out. The disk needs room for a copy of the table's data.
+    With a directory, the node's workers are compacted too.
     """
+    from crdtsync.daemon.workers.directory import WorkersDirectory
+
     if directory is not None:
         remote.nodes, remote.named = [directory], True
-    done = _compact_stopped(remote)
-    if done is None:
-        with remote.operator() as operator:
-            done = operator.compact(wait)
+    done = _compact(remote, wait)
+    for store in WorkersDirectory(Path(remote.nodes[0])).stores() if os.path.isdir(remote.nodes[0]) else ():
+        remote.nodes = [str(store)]
+        done = {name: done[name] + value for name, value in _compact(remote, wait).items()}
     sizes = f"from {size(done['before_bytes'])} to {size(done['after_bytes'])}"
     remote.printer.one(done, [f"Compacted the row table {sizes} in {duration(done['seconds'])}."])
+
+
+def _compact(remote: Remote, wait: float) -> dict[str, Any]:
+    if (done := _compact_stopped(remote)) is not None:
+        return done
+    with remote.operator() as operator:
+        return operator.compact(wait)
 
 
 def _compact_stopped(remote: Remote) -> dict[str, Any] | None:

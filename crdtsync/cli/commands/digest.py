@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from crdtsync.cli.options import Remote, remote_options
+from crdtsync.cli.options import Remote, remote_options, worker_sockets
 
 if TYPE_CHECKING:
     from crdtsync.client.sync.client import Client
@@ -19,12 +19,13 @@ def command(remote: Remote) -> int:
     """Print a hash of each node's data, to check that replicas have converged.
 
     Repeat --node to compare several nodes. Exit status 1 if their digests differ. Where members hold different
-    buckets, each bucket is listed, and compared only between its holders.
+    buckets, each bucket is listed, and compared only between its holders. A directory includes its workers.
     """
     from crdtsync.client.objects import is_partial
 
     with ExitStack() as stack:
-        clients = [(node, stack.enter_context(remote.client([node]))) for node in remote.nodes]
+        nodes = [each for node in remote.nodes for each in (node, *worker_sockets(node))]
+        clients = [(node, stack.enter_context(remote.client([node]))) for node in nodes]
         if any(is_partial(client) for _, client in clients):
             return _by_bucket(remote, clients)
         rows = [{"node": client.name, "address": node, "digest": client.digest()} for node, client in clients]

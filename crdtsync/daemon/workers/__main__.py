@@ -6,16 +6,18 @@ Its arguments are the descriptor of the socket to its parent, and its name, whic
 from __future__ import annotations
 
 import logging
+import shlex
 import signal
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext, suppress
 from multiprocessing.connection import Connection
+from pathlib import Path
 
 from crdtsync.daemon.grpclog import GrpcLog
 from crdtsync.daemon.logs import configure
-from crdtsync.daemon.process import Deadline, Signals, Stopped, tune_for_hub
+from crdtsync.daemon.process import Deadline, Signals, Stopped, after_resync, tune_for_hub
 from crdtsync.daemon.workers.child import Launch, Order, Report
 from crdtsync.daemon.workers.holder import Holder
 from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
@@ -62,11 +64,11 @@ class Parent:
             self._connection.send(Report(health is not None and health.ready, " ".join(filter(None, reasons))))
 
 
-class Obedience:
+class OrderLoop:
     """A thread that carries out the parent's current order. As a context manager it runs until the exit."""
 
-    def __init__(self, parent: Parent, node: Node, holder: Holder) -> None:
-        self._parent, self._node, self._holder = parent, node, holder
+    def __init__(self, parent: Parent, node: Node, directory: Path, holder: Holder) -> None:
+        self._parent, self._node, self._directory, self._holder = parent, node, directory, holder
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="crdtsync-orders", daemon=True)
 
@@ -86,11 +88,11 @@ class Obedience:
                     self._parent.problem = error.message
 
     def _carry_out(self, order: Order) -> str:
-        """Return why that is not possible, or ""."""
+        """Return what the operator has to see to, or ""."""
         self._holder.hold(order.buckets)
-        if order.leave and self._node.rescue.names():
-            command = f"crdtsync rescue show --node {self._node.status()['path']}"
-            return f"It cannot be removed while it has rescue files. Replay or drop them: see `{command}`."
+        if self._node.rescue.names():
+            command = f"crdtsync rescue show --node {shlex.quote(str(self._directory))}"
+            return f"It has rescue files, and cannot be removed until they are replayed or dropped. See `{command}`."
         if order.leave:
             with suppress(WaitTimeout):  # it goes on leaving
                 self._node.leave(timeout=0)
@@ -110,8 +112,9 @@ def _open(stack: ExitStack, launch: Launch, parent: Parent, signals: Signals) ->
         holder = Holder(node, [], lambda number: None)
     else:
         tune_for_hub()
-        holder = Holder(node, partitions_of(hub), stack.enter_context(run_partitions(node, hub)).give_up)
-    stack.enter_context(Obedience(parent, node, holder))
+        host = stack.enter_context(after_resync(node, lambda: run_partitions(node, hub)))
+        holder = Holder(node, partitions_of(hub), host.give_up)
+    stack.enter_context(OrderLoop(parent, node, launch.directory, holder))
     return node
 
 

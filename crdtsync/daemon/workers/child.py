@@ -71,6 +71,7 @@ class Child:
         self._started_at = self._looked_at = self._silence = 0.0
         self._report = Report()
         self._last_exit = ""
+        self._only_to_leave = False
         self.exits = 0
         self.had_store = had_store  # before the first start by this parent
 
@@ -95,17 +96,24 @@ class Child:
             return f"It has not responded for {self._silence:.0f} s."
         return self._report.problem if self.is_ready else self._last_exit or self._report.problem or "It is starting."
 
-    def keep_running(self) -> None:
-        """Start the process if it is due, and otherwise look at it."""
+    def keep_running(self, *, only_to_leave: bool) -> None:
+        """Start the process if it is due, and otherwise look at it.
+
+        One that runs `only_to_leave` gets no port for clients: that port being taken may be why it is being removed.
+        """
         if self._process is not None:
+            if self._only_to_leave and not only_to_leave and not self.is_leaving:  # it is needed after all
+                self._only_to_leave = False
+                self._process.terminate()
             self.look()
         elif time.monotonic() >= self._start_at:
             try:
-                self._start()
+                launch, self._only_to_leave = self._launch, only_to_leave
+                self._start(launch._replace(server=launch.server | {"serve": ""}) if only_to_leave else launch)
             except OSError as error:
                 self._note_exit(f"It cannot be started: {error}.")
 
-    def _start(self) -> None:
+    def _start(self, launch: Launch) -> None:
         self._started_at = self._looked_at = time.monotonic()
         ours, theirs = Pipe()
         with theirs:
@@ -121,7 +129,7 @@ class Child:
             )
         self._connection, self._order = ours, None
         with suppress(OSError):  # it has ended already, as the next look will find
-            ours.send(self._launch)
+            ours.send(launch)
 
     def look(self) -> None:
         """Take the process's reports, and notice if it has ended or hangs."""

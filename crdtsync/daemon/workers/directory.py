@@ -47,6 +47,10 @@ class WorkersDirectory:
         numbers = (int(name) for name in names if name.isascii() and name.isdigit())
         return sorted(number for number in numbers if number > 1 and self.has_store(number))
 
+    def stores(self) -> list[Path]:
+        """Return the directories of the children's stores."""
+        return [self.of(number) for number in self.numbers()]
+
     def read(self) -> State | None:
         """Raises ConfigError if the file is damaged."""
         try:

@@ -171,7 +171,7 @@ class Supervisor:
                     self._save(self._count)
                     launch = self._setup.launch(number, self._node.name, self._node.address)
                     child = self._children[number] = Child(launch, self._directory.has_store(number))
-                child.keep_running()
+                child.keep_running(only_to_leave=number > self._count and not self._has_partitions(number))
 
     def _is_finished(self, number: int) -> bool:
         """Return whether a child is surplus and has no data that the cluster needs."""
@@ -210,6 +210,10 @@ class Supervisor:
         holdings = self._node.local.holdings
         return holdings.own() if number == 1 else holdings.placement().holdings.get(self._name(number), NOTHING)
 
+    def _has_partitions(self, number: int) -> bool:
+        holding = self._holding(number)
+        return bool(partition_patterns((*holding.wanted, *holding.ready)))
+
     def _are_all_up(self) -> bool:
         are_up = (child.is_ready and self._state(number) == MEMBER for number, child in self._children.items())
         numbers = range(2, self._count + 1)
@@ -226,7 +230,7 @@ class Supervisor:
         self._shares = shares.divide(self._to_hold(known, wanted), self._count, wanted)
         step = shares.next_step(self._shares, wanted, served)
         for number, child in self._children.items():
-            is_empty = not step[number] and not partition_patterns((*holdings[number].wanted, *holdings[number].ready))
+            is_empty = not step[number] and not self._has_partitions(number)
             child.order(Order(_buckets(step[number]), leave=number > self._count and is_empty))
         self._holder.hold(_buckets(step[1]))
 

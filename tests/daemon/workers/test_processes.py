@@ -5,7 +5,9 @@ import os
 import random
 import shutil
 import signal
+import socket
 import threading
+import time
 import urllib.error
 import urllib.request
 from contextlib import contextmanager
@@ -13,21 +15,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.running import call, started
+from tests.cli.running import READY, Process, call, started
 from tests.security.support import node_pair, write
 
 pytestmark = pytest.mark.long
 ALL = "SELECT id, name FROM items ORDER BY id"
-SECONDS = 150
+SECONDS = 90
 ROWS = 200
 
 
 def until(condition, seconds=SECONDS):
     """It polls slowly, since each look is a command or a query."""
-    for _ in range(int(seconds / 0.25)):
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
         if found := condition():
             return found
-        threading.Event().wait(0.25)
+        time.sleep(0.25)
     raise AssertionError(f"not within {seconds} s")
 
 
@@ -85,7 +88,10 @@ def run(directory, *arguments):
 
 
 def settled(directory):
-    return until(lambda: (workers := run(directory, "workers"))["settled"] and workers["each"])
+    try:
+        return until(lambda: (workers := run(directory, "workers"))["settled"] and workers["each"])
+    except AssertionError as error:
+        raise AssertionError(call("status", "--node", str(directory)).out) from error
 
 
 def shares(workers):
@@ -145,6 +151,8 @@ def test_a_worker_that_is_down_shows_and_a_backup_has_its_partitions(shop, tmp_p
         _, child = settled(data)
         shop.until_right()
         assert readiness(node) == "ok\n" and "!" not in call("status", "--node", str(data)).out
+        assert child["name"] in {row["node"] for row in json.loads(call("digest", "-n", str(data), "-o", "json").out)}
+        assert call("compact", str(data)).code == 0
         assert "before its workers" in call("leave", "--node", str(data)).err
         remote = call("backup", "create", str(full), "--node", f"unix:{data}/admin.sock")
         assert remote.code and "backup create DIR FILE" in remote.err and not full.exists()
@@ -164,6 +172,8 @@ def test_a_worker_that_is_down_shows_and_a_backup_has_its_partitions(shop, tmp_p
         shop.until_right()
         assert node.end() == 0
 
+    assert "workers/2: this worker's store was checked too" in call("check", str(data)).out
+    assert call("compact", str(data)).code == 0
     assert call("backup", "create", str(data), str(later), "--since", str(full)).code == 0
     assert call("backup", "verify", *map(str, tmp_path.glob("[fl][ua]*"))).code == 0
     Path(f"{later}.worker-2").rename(tmp_path / "away")
@@ -191,3 +201,43 @@ def test_a_machine_holds_only_some_partitions_and_never_gives_up_the_last_copy(s
                 until(lambda: settled(one)[0]["partitions"] == [0, 1])
             shop.until_right()
             assert other.end() == 0
+
+
+def test_a_machine_is_down_is_evicted_with_its_worker_and_comes_back(shop, tmp_path):
+    one, two = tmp_path / "1", tmp_path / "2"
+    with shop.node(one, "--name", "one") as node:
+        flags = ("--name", "two", "--join", node.addresses["peers"])
+        with shop.node(two, *flags, "--workers", "2") as other:
+            assert shares(settled(two)) == [2, 2]
+            shop.until_right()
+            other.end(signal.SIGKILL)
+        assert call("evict", "two", "--force", "--yes", "--node", str(one)).code == 0
+        states = {member["node"]: member["state"] for member in run(one, "members")}
+        assert states == {"one": "member", "two": "evicted", "two~worker-2": "evicted"}
+        with shop.load(), shop.node(two, *flags, "--workers", "3") as other:
+            assert shares(settled(two)) == [1, 1, 2]
+            for file in run(two / "workers" / "2", "rescue", "show"):  # they would keep it from being removed
+                assert call("rescue", "drop", file["name"], "--yes", "--node", str(two / "workers" / "2")).code == 0
+            assert other.end() == 0
+        with started(two, *flags) as other:  # neither the hub nor the workers
+            until(lambda: len(settled(two)) == 1)
+            assert sum(name.startswith("~partition-") for name in run(two, "buckets", "show")["own"]["buckets"]) == 8
+            assert other.end() == 0
+        shop.until_right()
+
+
+def test_a_worker_whose_port_is_taken_says_so_and_can_be_removed_again(shop, tmp_path):
+    data = tmp_path / "d"
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        node = Process(
+            str(data), "--hub", str(shop.file), "--listen", "127.0.0.1:0", "--serve", f"127.0.0.1:{port - 100}"
+        )
+        try:
+            node.wait_for(READY)
+            assert call("workers", "2", "--wait", "0.1", "--node", str(data)).code == 3
+            node.wait_for(f"worker-2 is down.* Cannot listen on 127.0.0.1:{port}")
+            shop.until_right()
+            assert shares(run(data, "workers", "1", "--wait", "60")["each"]) == [4]
+        finally:
+            node.end()
