@@ -94,6 +94,12 @@ def settled(directory):
         raise AssertionError(call("status", "--node", str(directory)).out) from error
 
 
+def hub_state(directory):
+    done = call("hub", "status", "--node", str(directory), "--output", "json")
+    assert done.out, done.err
+    return json.loads(done.out)["state"]
+
+
 def shares(workers):
     return [len(worker["partitions"]) for worker in workers]
 
@@ -138,7 +144,7 @@ def test_workers_come_go_and_are_killed_under_load_with_mutual_tls(shop, tmp_pat
             last = run(data, "workers", "2")["each"]
         shop.until_right()
         assert {row["drift"] for row in run(data, "hub", "verify")["flows"]} == {0}
-        until(lambda: json.loads(call("hub", "status", "--node", str(data), "-o", "json").out)["state"] == "healthy")
+        until(lambda: hub_state(data) == "healthy")
         for key in range(1, 9):
             assert shop.expected[key] in str(run(data, "hub", "why", f"item:{key}"))
         assert node.end() == 0 and not is_running(last[1]["pid"])
