@@ -15,6 +15,7 @@ from crdtsync.hub.spec import Flow
 
 T = TypeVar("T")
 Outcome = Literal["applied", "unchanged", "duplicate", "filtered", "ignored", "quarantined", "dry_run"]
+EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
 
 
 class Invalid(Exception):

@@ -263,8 +263,9 @@ class Pipeline:
 
         That is so for every system that touches an entity with personal fields, whichever fields it maps.
         """
-        entities = {flow.entity for flow in self.config.flows_of(system)}
-        return self.cipher if any(self.mergers[name].fields.personal for name in entities) else None
+        file = self.config.file or self.config  # another partition may have that entity
+        entities = (file.entities[flow.entity] for flow in file.flows_of(system))
+        return self.cipher if any(entity.has_personal_fields for entity in entities) else None
 
     def paused(self, flow: Flow) -> bool:
         return self.state.rows.get(state.PAUSED + flow.name) is not None

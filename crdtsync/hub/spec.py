@@ -257,6 +257,10 @@ class Entity(Table):
     partitions: Annotated[int, Meta(ge=1, le=64)] = 1  # above 1, so many hubs divide its records by their keys
 
     @property
+    def has_personal_fields(self) -> bool:
+        return any(field.pii for field in self.fields.values())
+
+    @property
     def is_partitioned(self) -> bool:
         return self.partitions > 1
 

@@ -39,6 +39,7 @@ POLICIES = ROOT + "policies/"  # + entity: a digest of the rules by which its re
 HEARTBEATS = ROOT + "nodes/"  # + node
 POSITIONS = ROOT + "positions/"  # + system/stream or system/poll
 DISPATCHED = ROOT + "dispatched/"  # + system: the serials of the last parcels that the partitions have stored
+UNREAD = ROOT + "unread/"  # + flow: it has partitions, and the stream has gone on while it was not in the file
 NOTES = ROOT + "notes/"  # + system/digest of a name: what a connector remembers
 BACKFILLS = ROOT + "backfills/"  # + flow
 PAUSED = ROOT + "paused/"  # + flow

@@ -17,7 +17,7 @@ from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import KEY_BYTES_MAX, merged_prefix
+from crdtsync.hub.state import KEY_BYTES_MAX, State, merged_prefix
 from crdtsync.hub.terms import current_term
 
 log = logging.getLogger("crdtsync.hub")
@@ -38,6 +38,13 @@ def explain(error: Exception) -> str:
     if isinstance(error, ConnectorBug):
         return f"The connector has a bug: {error}"
     return describe(error)
+
+
+def has_record(store: State, entity: str, key: str) -> bool:
+    if len(key.encode(errors="replace")) > KEY_BYTES_MAX:
+        return False
+    (row,) = store.rows.packed(merged_prefix(entity), [key])
+    return read_merged(row).exists
 
 
 class Worker:
@@ -61,6 +68,7 @@ class Worker:
         self.lender: Callable[[], Worker | None] = lambda: None  # a thread that does its job now, if any
         self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
         self.stand_in: Connector | None = None  # used in place of its own connector for now
+        self.has_record: Callable[[Flow, str], bool] = self._has_record  # for its connector
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
         self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
@@ -73,14 +81,11 @@ class Worker:
         if self.stand_in is not None:
             return self.stand_in
         if self._connector is None:
-            self._connector = connect(self.pipeline.config, self.system, self.pipeline.state, self._has_record)
+            self._connector = connect(self.pipeline.config, self.system, self.pipeline.state, self.has_record)
         return self._connector
 
     def _has_record(self, flow: Flow, key: str) -> bool:
-        if len(key.encode(errors="replace")) > KEY_BYTES_MAX:
-            return False
-        (row,) = self.pipeline.state.rows.packed(merged_prefix(flow.entity), [key])
-        return read_merged(row).exists
+        return has_record(self.pipeline.state, flow.entity, key)
 
     @property
     def stopping(self) -> bool:

@@ -17,10 +17,10 @@ from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.documents import DOCUMENTS_AT_ONCE, Documents
 from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.gaps import Gaps
-from crdtsync.hub.inbound.quarantine import EXTREME, Quarantine
+from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
-from crdtsync.hub.pages import Arrival, Origin
+from crdtsync.hub.pages import EXTREME, Arrival, Origin
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.posted import REREADS

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.logs import dead_letters, queues
-from crdtsync.hub.pages import Arrival, Finding, Invalid
+from crdtsync.hub.pages import EXTREME, Arrival, Finding, Invalid
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow
@@ -17,7 +17,6 @@ from crdtsync.hub.spec import Flow
 log = logging.getLogger("crdtsync.hub")
 
 WARNINGS_PER_MINUTE = 20
-EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
 
 
 def letter_prefix(system: str) -> str:

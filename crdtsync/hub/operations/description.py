@@ -55,7 +55,8 @@ class Description(msgspec.Struct):
         if name in self.partitions:
             raise Rejected(f"{name} has partitions.", hint=f"Name one, from 0 to {self.partitions[name] - 1}.")
         if name not in self.entities:
-            raise NotFound(f"The hub has no entity {name!r}.", hint=f"It has: {', '.join(self.entities)}.")
+            names = ", ".join([*self.entities, *self.partitions])
+            raise NotFound(f"The hub has no entity {name!r}.", hint=f"It has: {names}.")
         return self.entities[name]
 
     def field(self, entity: str, name: str) -> Field:

@@ -125,6 +125,7 @@ def status(store: State) -> Row:
     found = {"problems": problems, "warnings": warnings, **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])
+        _add_shared_streams(found, hub, beats)
     overall = "failing" if found["problems"] else "degraded" if found["warnings"] else "healthy"
     return {"healthy": not found["problems"], "state": overall, **found}
 
@@ -137,6 +138,19 @@ def _partition_status(store: State, number: int) -> Row | str:
         raise
     except errors.CrdtsyncError as error:
         return error.message
+
+
+def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row]) -> None:
+    """The main hub reads for the partitions, which do not know when that fails or is paused."""
+    for row in found["flows"]:
+        if row["direction"] != "in" or row["entity"] not in hub.partitions or row["state"] == "paused":
+            continue
+        workers = beats.get(runner_of(beats, row["system"]), {}).get("workers", {})
+        stream = workers.get(f"stream/{row['system']}", {"state": "stopped", "error": ""})
+        if STATES.index(stream["state"]) < STATES.index(row["state"]):
+            row |= {"state": stream["state"], "error": stream["error"]}
+        if stream["state"] in FAILING:
+            found["problems"].append(f"{row['name']} (in): {stream['error']}")
 
 
 def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: list[Row], gaps: dict[str, str]) -> None:

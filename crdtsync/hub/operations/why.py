@@ -83,6 +83,8 @@ def locate(work: Work, hub: Description, name: str) -> Record:
             row["id"] for entity, key in places if key for row in views.dead_letters(store, entity=entity, key=key)
         ]
         hint = f"Its events are dead letters: {', '.join(letters[:5])}." if letters else ""
+        if not hint and hub.partitions and prefix not in hub.entities:
+            hint = f"If its entity has partitions, name that too, as in {min(hub.partitions)}:{name}."
         raise NotFound(f"The hub has no record {name!r}.", hint=hint)
     if len(found) > 1:
         raise Rejected(f"Several records have this key: {', '.join(record.name for record in found)}. Name one.")

@@ -106,6 +106,7 @@ def publish(pipeline: Pipeline) -> None:
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
     published = {"entities": _published_entities(config), "systems": systems, "flows": flows}
+    _note_unread_flows(pipeline)
     rows.put(state.CONFIG, published | _publish_partitions(pipeline))
     if rows.get(state.FORMAT_KEY) >= 2:
         note_starts(pipeline)
@@ -113,6 +114,15 @@ def publish(pipeline: Pipeline) -> None:
         rows.put(state.LINKS + entity, links)
     if pipeline.cipher is not None:
         rows.put(state.KEY_CHECK, pipeline.cipher.seal("key", state.KEY_CHECK))
+
+
+def _note_unread_flows(pipeline: Pipeline) -> None:
+    """A partition that no longer runs cannot `drop_leftovers`, so it is told of a gap if its flow returns."""
+    rows, flows = pipeline.state.rows, (pipeline.config.file or pipeline.config).flows
+    read = {flow.name for flow in flows if flow.inbound}
+    for flow in rows.get(state.CONFIG, {}).get("partitioned_flows", ()):
+        if flow["direction"] != "out" and flow["name"] not in read:
+            rows.put(state.UNREAD + flow["name"], True)
 
 
 def _publish_partitions(pipeline: Pipeline) -> dict[str, Any]:

@@ -184,7 +184,8 @@ def forget(store: State, output: str, entity: str, key: str, unknown: bool, yes:
     from crdtsync.hub.operations import NotFound, actions
     from crdtsync.hub.operations.description import describe
 
-    describe(store).entity(entity)
+    if entity not in (hub := describe(store)).partitions:
+        hub.entity(entity)
     if not yes:
         confirm(f"Erase {entity}:{key} in the store and in every target, permanently?")
     try:
