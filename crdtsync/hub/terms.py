@@ -18,9 +18,14 @@ class TermOver(Unavailable):
 
 
 class Term:
-    def __init__(self, name: str, token: int, *, is_leased: bool = False, until: float = math.inf) -> None:
-        """`name` is the same for all terms of one role of one hub.  `until` is a time of `time.monotonic`."""
-        self.name, self.token, self.is_leased, self.until = name, token, is_leased, until
+    def __init__(
+        self, name: str, token: int, *, is_leased: bool = False, is_lone: bool = False, until: float = math.inf
+    ) -> None:
+        """`name` is the same for all terms of one role of one hub.  `until` is a time of `time.monotonic`.
+
+        `is_lone`: the hub knew of no other when the term began.  It has taken over from none, so it ends no session.
+        """
+        self.name, self.token, self.is_leased, self.is_lone, self.until = name, token, is_leased, is_lone, until
         self.fenced_systems: set[str] = set()  # for connectors that end the sessions of earlier terms only once
         self._has_ended = False
 

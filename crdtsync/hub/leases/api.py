@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.httpclient import HttpClient, without_secrets
 from crdtsync.hub.spec import Leases
 
 TLS_FILES = ("ca_file", "cert_file", "key_file")
+NOT_FOUND, CONFLICT = 404, 409
 MESSAGE_MAX = 300  # characters of a server's own
 
 
@@ -30,7 +31,9 @@ class Answer(NamedTuple):
 
 
 class Api:
-    def __init__(self, product: str, settings: Leases, folder: Path, timeout: float) -> None:
+    def __init__(self, product: str, settings: Leases, folder: Path, timeout: float, if_not_found: str = "") -> None:
+        """`if_not_found` is the advice for a server that does not have the API."""
+        self._if_not_found = if_not_found
         self._product, self._urls = product, [url.rstrip("/") for url in urls_of(settings)]
         self._files = {key: str(folder / name) for key in TLS_FILES if (name := getattr(settings, key))}
         self._client = HttpClient(timeout=timeout, **self._files)
@@ -61,6 +64,8 @@ class Api:
             body = None
         if not isinstance(body, dict):
             text = " ".join(response.body[:MESSAGE_MAX].decode(errors="replace").split())
+            if response.status == NOT_FOUND and self._if_not_found:
+                text += f". {self._if_not_found}"
             raise Unavailable(f"{without_secrets(url)} answered with status {response.status} and no JSON: {text}")
         answer = Answer(response.status, body)
         if answer.status >= 500:

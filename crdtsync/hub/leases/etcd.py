@@ -20,6 +20,7 @@ from crdtsync.hub.leases.coordinator import Lease, NameInUse, Session, View
 from crdtsync.hub.spec import Leases
 
 NODES, ROLES = "nodes/", "roles/"
+WITHOUT_GATEWAY = "An etcd that is started with a configuration file may need `enable-grpc-gateway: true` in it"
 
 
 class Etcd:
@@ -100,17 +101,24 @@ class Etcd:
         """A login expires, and is void after a restart of etcd or a change of its users."""
         answer = None
         if self._login or not self._settings.user:
-            answer = self._api.request("POST", f"/v3/{path}", body, self._login)
+            answer = self._post(path, body)
         if answer is None or (self._settings.user and not answer.is_ok):
             self._log_in()
-            answer = self._api.request("POST", f"/v3/{path}", body, self._login)
+            answer = self._post(path, body)
         if not answer.is_ok:
             raise self._refusal(answer)
         return answer.body
 
+    def _post(self, path: str, body: dict[str, Any]) -> Answer:
+        try:
+            return self._api.request("POST", f"/v3/{path}", body, self._login)
+        except Unavailable:
+            self._login = ""  # etcd 3.4 reports an outdated JSON Web Token as an error of its own
+            raise
+
     def _log_in(self) -> None:
         user, self._login = self._settings.user, ""
-        answer = self._api.request("POST", "/v3/auth/authenticate", {"name": user, "password": self._settings.password})
+        answer = self._post("auth/authenticate", {"name": user, "password": self._settings.password})
         if not answer.is_ok:
             raise Unavailable(f"etcd refuses {user}: {answer.message}. Correct `user` and `password` in [hub.leases].")
         self._login = answer.body["token"]

@@ -21,6 +21,7 @@ from crdtsync.hub.terms import Term, token_after
 log = logging.getLogger("crdtsync.hub")
 
 TERM_SHARE = 0.8  # of a lease's time
+STALL_LEASES = 6  # times that, without a heartbeat, and the hub gives up.  Roles can take seconds to start
 
 
 class Keeper:
@@ -44,7 +45,7 @@ class Keeper:
         self.token_floor = 0  # new tokens are above it
         self._coordinator, self._name, self._redact = coordinator, name, redact
         self._seconds, self._interval = seconds, interval
-        self._until = 0.0
+        self._until, self._heartbeat_at = 0.0, time.monotonic()
         self._terms: dict[str, Term] = {}
         self._to_take: Mapping[str, Lease] = {}
         self._changed = threading.Condition()  # guards the two above and the two below
@@ -58,6 +59,10 @@ class Keeper:
 
     def start(self) -> None:
         self._thread.start()
+
+    def note_heartbeat(self) -> None:
+        """The hub has stored one.  This thread needs no disk, and must not keep the leases of a hub that is stuck."""
+        self._heartbeat_at = time.monotonic()
 
     def hold(self, keep: Collection[str], take: Mapping[str, Lease]) -> dict[str, Term]:
         """Return the terms of those roles that this node has, and release all others.
@@ -114,8 +119,19 @@ class Keeper:
                 log.info("The leases are renewed again")
             self.error, self.failures = "", 0
 
+    def _session_to_renew(self) -> Session:
+        """Raises Unavailable if the hub is stuck, and another could take over."""
+        silence, limit = time.monotonic() - self._heartbeat_at, STALL_LEASES * self._seconds
+        if silence > limit and self.view.sessions.keys() - {self.session.node}:
+            raise Unavailable(
+                f"This hub has stored no heartbeat for over {limit:g} s, so it leaves its roles to the others. Unless "
+                "it was frozen, check its disk and `crdtsync status`."
+            )
+        # The others do not hear it now, and would yield to it if it still claimed to hear more hubs than they do.
+        return replace(self.session, reach=0) if silence > self._seconds else self.session
+
     def _renew(self, started: float) -> None:
-        session = self.session
+        session = self._session_to_renew()
         self._coordinator.renew(session)
         view = self._coordinator.look()
         present = view.sessions.get(session.node)

@@ -18,13 +18,12 @@ from urllib.parse import urlencode
 import msgspec
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.leases.api import Answer, Api
+from crdtsync.hub.leases.api import CONFLICT, NOT_FOUND, Answer, Api
 from crdtsync.hub.leases.coordinator import Lease, NameInUse, Session, View
 from crdtsync.hub.spec import Leases
 from crdtsync.hub.state import digest
 
 SESSION, ROLE, LEASE = "crdtsync/session", "crdtsync/role", "crdtsync/lease"  # annotations
-NOT_FOUND, CONFLICT = 404, 409
 
 Object = dict[str, Any]
 

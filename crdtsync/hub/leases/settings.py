@@ -14,7 +14,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.leases.api import Api, urls_of
 from crdtsync.hub.leases.coordinator import Coordinator
-from crdtsync.hub.leases.etcd import Etcd
+from crdtsync.hub.leases.etcd import WITHOUT_GATEWAY, Etcd
 from crdtsync.hub.leases.kubernetes import Kubernetes
 from crdtsync.hub.spec import HubConfig, Leases, Settings
 from crdtsync.hub.state import short_digest
@@ -66,7 +66,8 @@ def coordinator_for(config: HubConfig) -> Coordinator:
     settings, seconds = config.hub.leases, config.hub.failover_after
     scope = short_digest(config.hub.bucket)[:8]  # the hubs of different buckets have roles of their own
     if config.hub.coordination == "etcd":
-        return Etcd(Api("etcd", settings, config.folder, seconds * TIMEOUT_SHARE), settings, scope, seconds)
+        api = Api("etcd", settings, config.folder, seconds * TIMEOUT_SHARE, WITHOUT_GATEWAY)
+        return Etcd(api, settings, scope, seconds)
     if not urls_of(settings):  # with a `url`, the pod's token must not be sent there
         try:
             settings = in_pod(settings, os.environ, SERVICE_ACCOUNT)

@@ -3,6 +3,7 @@
 With leases:
 
 - A hub that cannot renew its session stops its roles, and tells the others to count it out.
+- One that stores no heartbeat for a long time, as when its disk fails, lets its session expire.
 - So does one that is cut off: it does not hear a hub that has a session and hears more hubs than it does.  Between
   equal sides, the roles stay where they are.
 - A hub takes a lease once it has seen the work of the last holder, unless that has no session or is cut off.
@@ -66,6 +67,7 @@ class ByMajority:
     def __init__(self, store: State, config: HubConfig) -> None:
         self.roles, self._store, self._seconds = Roles(store, config), store, config.hub.failover_after
         self._terms: dict[str, Term] = {}
+        self._without_cluster: set[str] = set()  # roles whose terms began before the cluster had an id
         self._token, self._interval = 0, heartbeat_interval(config)
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="hub terms", daemon=True)
@@ -84,19 +86,28 @@ class ByMajority:
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
         for role in self._terms.keys() - running - ending:
             self._terms.pop(role).end()
+            self._without_cluster.discard(role)
         lapsed = {role for role in running if self._terms[role].is_over}
         if lapsed:
             self.roles.listen_again()
         wanted = self.roles.wanted(running - lapsed) - lapsed - ending
+        if self._without_cluster and not self.roles.alone and self._cluster():
+            wanted -= self._without_cluster  # to start again under the name by which a successor finds their sessions
         for role in wanted - running:
-            self._token = token_after(self._token, self.roles.highest_token)
-            self._terms[role] = Term(f"{self._hub_name()}/{role}", self._token)
+            self._begin_term(role)
         self._extend()
         return {role: self._terms[role] for role in wanted}
 
-    def _hub_name(self) -> str:
-        """The same on all nodes, and different in a cluster that was restored from this one's backup."""
-        return f"{self._store.node.status()['cluster'] or state.unique_id()}/{self._store.name}"
+    def _begin_term(self, role: str) -> None:
+        if not (cluster := self._cluster()):
+            self._without_cluster.add(role)
+        self._token = token_after(self._token, self.roles.highest_token)
+        name = f"{cluster or state.unique_id()}/{self._store.name}/{role}"
+        self._terms[role] = Term(name, self._token, is_lone=self.roles.alone)
+
+    def _cluster(self) -> str:
+        """Its id, which is empty until a second node joins, and different after a restore from a backup."""
+        return self._store.node.status(count_lag=False)["cluster"] or ""
 
     def heartbeat(self) -> dict[str, Any]:
         return {"token": max(self._token, self.roles.highest_token)}
@@ -129,12 +140,14 @@ class ByLeases:
         self._outnumbered_at = -math.inf
         self._with_other_rule: list[str] = []  # nodes
         self._renewed = 0.0
+        self._heartbeat_time = 0.0  # of this node's last one in the store
 
     def start(self) -> None:
         self._keeper.start()
 
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
         keeper, roles = self._keeper, self.roles
+        self._note_heartbeat()
         self._is_able = keeper.is_alive and not keeper.session.is_cut_off
         self._renewed = time.time() if keeper.is_alive else self._renewed
         self._with_other_rule = self._nodes_with_other_rule()
@@ -146,6 +159,12 @@ class ByLeases:
         terms = keeper.hold(running | ending, {role: each for role, each in last.items() if self._follows(each, view)})
         keeper.token_floor = max([keeper.token_floor, *(term.token for term in terms.values())])
         return {role: term for role, term in terms.items() if role in wanted and not term.is_over}
+
+    def _note_heartbeat(self) -> None:
+        beat = self._store.rows.get(state.HEARTBEATS + self._me)
+        if beat is not None and beat["time"] != self._heartbeat_time:
+            self._heartbeat_time = beat["time"]
+            self._keeper.note_heartbeat()
 
     def _follows(self, lease: Lease, view: View) -> bool:
         """Whether this node has all that it can get of the work which was done under a lease."""

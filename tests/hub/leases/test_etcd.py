@@ -1,9 +1,14 @@
 """Hubs whose roles are leases in a real etcd."""
 
 import logging
+from contextlib import closing, suppress
 
 import pytest
 
+from crdtsync.hub import parse
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.leases.coordinator import Lease
+from crdtsync.hub.leases.settings import coordinator_for
 from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, in_etcd, reported, token, until
 from tests.hub.servers import free_port
 from tests.hub.servers.etcd import Etcd
@@ -149,6 +154,32 @@ def test_a_password_and_permissions(etcd, hub, systems, tmp_path, caplog):
     until(lambda: "The leases are renewed again" in caplog.text)
     flows(systems, 2)
     assert "sesame" not in caplog.text
+
+
+@pytest.mark.long
+def test_a_json_web_token_is_replaced_after_a_change_of_users(tmp_path):
+    """etcd 3.4 reports the outdated token as an error of its own."""
+    (tmp_path / "key").write_text("secret")
+    etcd = Etcd()
+    etcd.options += [f"--auth-token=jwt,priv-key={tmp_path / 'key'},sign-method=HS256,ttl=1h", "--bcrypt-cost=4"]
+    with etcd:
+        for command in ("user add root:root", "user grant-role root root", "auth enable"):
+            etcd.etcdctl(*command.split())
+        config = parse(hub_file(in_etcd(etcd.url, 'user = "root"\npassword = "root"'), seconds=60))
+        with closing(coordinator_for(config)) as coordinator:
+            coordinator.look()
+            etcd.etcdctl("--user=root:root", "role", "add", "other")
+            with suppress(Unavailable):
+                coordinator.replace("erp", Lease())
+            assert coordinator.replace("shop", Lease())
+
+
+@pytest.mark.long
+def test_an_etcd_without_its_gateway_is_told_to_enable_it(tmp_path):
+    etcd = Etcd()
+    etcd.options.append("--enable-grpc-gateway=false")
+    with etcd:
+        assert "enable-grpc-gateway: true" in finding(tmp_path, in_etcd(etcd.url))
 
 
 @pytest.mark.long

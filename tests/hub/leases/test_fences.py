@@ -6,12 +6,14 @@ the database can stop it.
 
 from contextlib import ExitStack, closing
 
+import pymysql
 import pytest
 
 from crdtsync.hub import parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.runtime.coordination import ByMajority
 from crdtsync.hub.terms import Term, TermOver, current_term
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite, hub_file
 from tests.hub.leases.support import until
@@ -98,6 +100,40 @@ def test_the_sessions_of_the_same_term_and_of_other_roles_stay(database, connect
         for other in (connector(1), connector(2, role="hub/other")):
             assert other.catalogue().table("customers") is not None
     assert database.names() == ["kept"]
+
+
+@on_servers
+def test_a_hub_that_knows_of_no_other_ends_no_session(database, connector, crdtsync_cluster):
+    """It may be a member that has just joined and has no heartbeats yet, or run on a copy of another's directory."""
+    config = parse(hub_file(database, entity=""))
+    store = Pipeline(crdtsync_cluster(2)[0], config).state
+    working, newcomer = connector(0), connector(0)
+    working.term, newcomer.term = (ByMajority(store, config).terms(set(), set())["erp"] for _ in range(2))
+    with working.transaction():
+        rename(working, "kept")
+        assert newcomer.catalogue().table("customers") is not None
+    assert database.names() == ["kept"]
+
+
+@pytest.mark.parametrize("database", SERVERS[1:], indirect=True)
+def test_the_majority_rule_kills_nothing_through_a_proxy(database, connector, monkeypatch):
+    """ProxySQL greets with an id of its own, and takes that of a KILL for one of those."""
+    monkeypatch.setattr(pymysql.connections.Connection, "thread_id", lambda _: 0)
+    working = connector(1, is_leased=False)
+    with working.transaction():
+        rename(working, "kept")
+        assert connector(2, is_leased=False).catalogue().table("customers") is not None
+    assert database.names() == ["kept"]
+
+
+@pytest.mark.parametrize("database", SERVERS[:1], indirect=True)
+@pytest.mark.parametrize("privilege", ["SELECT ON pg_locks", "EXECUTE ON FUNCTION pg_advisory_lock_shared(int8)"])
+def test_the_majority_rule_needs_no_privilege_for_the_fence(database, connector, privilege):
+    role = f"plain_{privilege.split()[0].lower()}"
+    database(f"CREATE ROLE {role} LOGIN; GRANT ALL ON customers TO {role}; REVOKE {privilege} FROM PUBLIC")
+    database.settings = database.settings.replace("postgres@", f"{role}@")
+    rename(connector(1, is_leased=False, direction="out"), "written")
+    assert database.names() == ["written"]
 
 
 @on_servers

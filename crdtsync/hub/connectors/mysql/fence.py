@@ -37,6 +37,8 @@ def enter(cursor: Any, fence: Fence, database: str, timeout: float) -> None:
     if (term := fence.term()) is None:
         return
     term.require()
+    if not term.is_leased and _is_proxied(cursor):  # a KILL could hit another application
+        return
     session = _Session(cursor, term, f"crdtsync:{short_digest(f'{database}/{term.name}')}")
     try:
         session.take_seat()
@@ -46,13 +48,19 @@ def enter(cursor: Any, fence: Fence, database: str, timeout: float) -> None:
         return  # a Galera cluster may refuse named locks, and the majority rule does without
     if fence.stores_token(term):
         session.raise_token()
-    others = {} if fence.system in term.fenced_systems else session.others()
+    others = {} if term.is_lone or fence.system in term.fenced_systems else session.others()
     if fence.stores_token(term):
         session.require_token()  # after the listing, so that no session of a later term is killed once it is in
     if others:
         log.info("%s: ending %d sessions of the node that had the role", fence.system, len(others))
         session.kill(others, time.monotonic() + timeout)
     term.fenced_systems.add(fence.system)
+
+
+def _is_proxied(cursor: Any) -> bool:
+    """A proxy greets its client with an id of its own.  ProxySQL also gives that for a plain SELECT CONNECTION_ID()."""
+    cursor.execute("SELECT CONNECTION_ID() & 0xFFFFFFFF")  # the greeting has only these bits
+    return bool(int(cursor.fetchone()[0]) != cursor.connection.thread_id())
 
 
 class _Session:

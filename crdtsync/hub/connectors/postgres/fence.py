@@ -52,13 +52,23 @@ def enter(cursor: Any, fence: Fence, timeout: float) -> None:
     if (term := fence.term()) is None:
         return
     term.require()
-    if not term.is_leased and _is_pooled(cursor):  # ending a pooled session could hit another application
+    if term.is_leased:
+        _enter(cursor, fence, term, timeout)
         return
+    # The majority rule does without a fence, and then leaves the earlier sessions to the server's timeouts.
+    with suppress(errors.InsufficientPrivilege, errors.UndefinedFunction, errors.FeatureNotSupported):
+        if not _is_pooled(cursor):  # ending a pooled session could hit another application
+            _enter(cursor, fence, term, timeout)
+
+
+def _enter(cursor: Any, fence: Fence, term: Term, timeout: float) -> None:
     digest = xxh3_64_intdigest(term.name.encode())
     role = (digest >> 33, digest & 0x7FFF_FFFF)
     cursor.execute(MARK, (term.token, *role))
     if fence.stores_token(term) and _raise_token(cursor, term) > term.token:
         raise superseded(term)
+    if term.is_lone:
+        return
     deadline = time.monotonic() + timeout
     ended: set[int] = set()
     while earlier := _earlier_sessions(cursor, term, role):
@@ -66,8 +76,7 @@ def enter(cursor: Any, fence: Fence, timeout: float) -> None:
             raise Unavailable(f"The PostgreSQL processes {earlier} of the node that had {term.name} do not end.")
         if not ended:
             log.info("%s: ending %d sessions of the node that had the role", fence.system, len(earlier))
-        if not _terminate(cursor, term, [pid for pid in earlier if pid not in ended]):
-            return
+        _terminate(cursor, term, [pid for pid in earlier if pid not in ended])
         ended.update(earlier)
         time.sleep(WAIT_SECONDS)
 
@@ -96,18 +105,16 @@ def _earlier_sessions(cursor: Any, term: Term, role: tuple[int, int]) -> list[in
     return [pid for pid, token in tokens.items() if token < term.token]
 
 
-def _terminate(cursor: Any, term: Term, pids: list[int]) -> bool:
-    """Returns whether that was allowed.  Without leases the server's timeouts are left to do it."""
+def _terminate(cursor: Any, term: Term, pids: list[int]) -> None:
     try:
         cursor.execute("SELECT pg_terminate_backend(pid) FROM unnest(%s::int4[]) pid", (pids,))
     except errors.InsufficientPrivilege:
         if not term.is_leased:
-            return False
+            raise
         raise Unavailable(
             f"The hub may not end the PostgreSQL processes {pids} of the node that had {term.name}. Connect as the "
             "same role on all nodes, or run: GRANT pg_signal_backend TO the hub's role"
         ) from None
-    return True
 
 
 def problems(cursor: Any, fence: Fence) -> Iterator[Problem]:
