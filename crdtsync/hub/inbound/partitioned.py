@@ -34,18 +34,22 @@ class ParcelReader(PageReader):
         return time.time() > stream.succeeded_at + SILENCE_SECONDS
 
     def stream(self, worker: Worker) -> None:
-        """A failure is the main hub's to report and to back off from, so the inlet stays open."""
+        """A failure is the main hub's to report and to back off from, so the inlet stays open.
+
+        It does in a pause too, for which the main hub first sends the rest of a source's transaction.
+        """
         partition, session = self._pipeline.config.partition, ""
         assert partition is not None
         self._serial = self._store.rows.get(self._serial_key, 0)
         inlet = Inlet(lambda: (self._serial, self._store.rows.get(self._reached_key)))
         with self._exchange.serving(partition, self._system, inlet):
-            while not (worker.stopping or worker.paused):
+            while not worker.stopping:
                 if (offer := inlet.take(WAKE)) is None:
                     continue
                 try:
                     if offer.session != session:
                         self._position = self._begin("stream", worker)
+                        worker.disconnect()
                     session = offer.session
                     self._take(offer.parcel, worker)
                 except errors.Closed:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
@@ -11,11 +12,13 @@ from crdtsync.hub.operations.health import STATES
 Row = dict[str, Any]
 
 VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "pending", "off", "verified")  # the worst first
+ADVISED_COMMAND = re.compile(r"crdtsync hub (conflicts|reconcile) [^`]*")  # those that cover one partition
 
 
 def status(main: Row, partitions: Sequence[Row | str]) -> Row:
     """The main hub's status with that of each partition, or with the reason why it is not known."""
     total: Row = main | {"partitions": [], "problems": [*main["problems"]], "warnings": [*main["warnings"]]}
+    partitions = [_advising_for(number, each) for number, each in enumerate(partitions)]
     known = [each for each in partitions if isinstance(each, dict)]
     for number, each in enumerate(partitions):
         total["partitions"].append(_partition(number, each))
@@ -41,6 +44,15 @@ def status(main: Row, partitions: Sequence[Row | str]) -> Row:
         "systems": [row | {"dead_letters": row["dead_letters"] + letters[row["name"]]} for row in main["systems"]],
         "flows": [*main["flows"], *map(_flow, flows.values())],
     }
+
+
+def _advising_for(partition: int, value: Any) -> Any:
+    """A part of a partition's status, with `--partition` in the commands that it advises."""
+    if isinstance(value, dict):
+        return {name: _advising_for(partition, each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_advising_for(partition, each) for each in value]
+    return ADVISED_COMMAND.sub(rf"\g<0> --partition {partition}", value) if isinstance(value, str) else value
 
 
 def _partition(number: int, found: Row | str) -> Row:

@@ -12,5 +12,6 @@ The *main hub* has the whole entities, and reads the systems' streams.  Each par
 | `cuts`       | holds the streams while the partitions plan such a transaction             |
 | `exchange`   | finds a partition's inlets and seats, in this process or on another node   |
 | `remote`     | the calls to those on another node                                         |
+| `strays`     | reports the records that services have written to the main hub's bucket    |
 | `dispatcher` | the main hub's side: divides a stream's pages, and knows when all are safe |
 """

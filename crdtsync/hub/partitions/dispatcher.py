@@ -10,11 +10,12 @@ with an earlier one has lost events, as after a failover to a replica that was b
 from __future__ import annotations
 
 import dataclasses
+import math
 import queue
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
 from crdtsync.hub import codec, state
@@ -30,6 +31,7 @@ from crdtsync.hub.worker import WAKE, Worker
 
 PARCELS_AHEAD = 4  # that may wait for a partition while the stream is read on
 PATIENCE_SECONDS = 10.0  # for which a partition may be starting or moving before that counts as a failure
+FINISHING_SECONDS = 1.5  # for which a hub that stops waits, so that all partitions have the same pages
 
 Stage = Literal["sent", "done", "dropped"]  # of a parcel
 
@@ -47,6 +49,8 @@ class Dispatcher:
             flow.resource: Splitter(routes[flow.name].mapper, file.entities[flow.entity].partitions) for flow in flows
         }
         self._shared = {flow.resource for flow in pipeline.config.flows_of(system) if flow.inbound}
+        # The flows that are back in the file, until the partitions have stored a gap for them.
+        self._returned = [flow for flow in flows if self._rows.get(state.UNREAD + flow.name)]
         self._couriers: list[_Courier] = []
         self._position: Any = None  # the last that the stream has given
         self._cuts = exchange.cuts
@@ -60,9 +64,13 @@ class Dispatcher:
         try:
             yield self._attach_all(worker, session)
         except Unavailable:
-            if not worker.paused:  # a pause closes the inlets too
+            if not worker.paused:  # a partition that starts in a pause has no inlet
                 raise
         finally:
+            patience = _Patience(worker)
+            for courier in self._couriers:  # without the parcels that wait, some would have half a transaction
+                with suppress(Unavailable):
+                    courier.wait(patience, until_empty=True)
             while self._couriers:
                 self._couriers.pop().stop()
 
@@ -90,21 +98,34 @@ class Dispatcher:
 
     def dispatch(self, page: Page, read_until: float | None, worker: Worker) -> Page:
         """Send the partitions their parts, and return the main hub's.  Raises Unavailable."""
+        patience = _Patience(worker)
+        if self._returned:
+            self._report_returned_flows(worker, patience)
         if page.position is not None:
             self._position = codec.unpack(codec.pack(page.position))  # the connector may reuse its own
         own, shares = self._divide(page.events)
         self._cuts.before_page(self._system, sum(map(len, shares)), worker)
         for courier, events in zip(self._couriers, shares, strict=True):
-            courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, worker)
+            courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, patience)
         self._cuts.after_page(self._system, is_even=self._has_passed_all(page) and not page.unfinished)
         if not page.acknowledges:
             return dataclasses.replace(page, events=own, position=None)
         for courier in self._couriers:
-            courier.wait(worker, until_empty=True)
+            courier.wait(patience, until_empty=True)
         serials = [courier.serial for courier in self._couriers]
         if serials != self._rows.get(state.DISPATCHED + self._system):
             self._rows.put(state.DISPATCHED + self._system, serials)
         return dataclasses.replace(page, events=own, position=self._position)
+
+    def _report_returned_flows(self, worker: Worker, patience: _Patience) -> None:
+        """Like any flow that returns, they read their records again if they can."""
+        flows = [flow for flow in self._returned if flow.backfill and worker.connector.can("scan")]
+        gaps = [Gap(f"{flow.name} was not in the hub file for a time.", resource=flow.resource) for flow in flows]
+        for courier in self._couriers if gaps else ():
+            courier.send(Page(gaps=gaps, rescan=True), None, patience)
+            courier.wait(patience, until_empty=True)
+        self._rows.delete_all(state.UNREAD + flow.name for flow in self._returned)
+        self._returned = []
 
     def _parcel_moved(self, stage: Stage) -> None:
         if stage == "dropped":
@@ -151,6 +172,18 @@ def _about(partition: int, error: Exception) -> Unavailable:
     return Unavailable(f"Partition {partition} does not take changes. {error}")
 
 
+class _Patience:
+    """For waiting on partitions.  It ends FINISHING_SECONDS after the thread was first seen to be stopping."""
+
+    def __init__(self, worker: Worker) -> None:
+        self._worker, self._ends_at = worker, math.inf
+
+    def is_over(self) -> bool:
+        if self._worker.stopping:
+            self._ends_at = min(self._ends_at, time.monotonic() + FINISHING_SECONDS)
+        return time.monotonic() > self._ends_at
+
+
 class _Courier:
     """A thread that hands one partition its parcels, in order."""
 
@@ -168,8 +201,8 @@ class _Courier:
         self._is_stopped = False
         threading.Thread(target=self._run, name=f"hub courier/{number}", daemon=True).start()
 
-    def send(self, page: Page, read_until: float | None, worker: Worker) -> None:
-        self.wait(worker, until_empty=False)
+    def send(self, page: Page, read_until: float | None, patience: _Patience) -> None:
+        self.wait(patience, until_empty=False)
         if self._has_lost_events:
             reason = f"Partition {self._number} has lost changes, as after a failover or a restore."
             page.gaps, self._has_lost_events = [*page.gaps, Gap(reason)], False
@@ -180,11 +213,11 @@ class _Courier:
         self._report("sent")
         self._parcels.put(Parcel(page, self.serial, read_until))
 
-    def wait(self, worker: Worker, *, until_empty: bool) -> None:
+    def wait(self, patience: _Patience, *, until_empty: bool) -> None:
         """Until all parcels are stored, or there is room for another.  Raises Unavailable."""
         most = 0 if until_empty else PARCELS_AHEAD - 1
         with self._changed:
-            while self._waiting > most and self._error is None and not worker.stopping:
+            while self._waiting > most and self._error is None and not patience.is_over():
                 self._changed.wait(WAKE)
             if self._error is not None or self._waiting > most:
                 raise _about(self._number, self._error or Unavailable("The hub is stopping."))

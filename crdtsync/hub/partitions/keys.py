@@ -14,7 +14,7 @@ from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.stage import FlowMapping
 from crdtsync.hub.packed import PackedEvent
-from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pages import EXTREME, Invalid
 from crdtsync.hub.shares import partition_of
 
 
@@ -30,12 +30,12 @@ def _key_of(mapper: Mapper, event: Event) -> str | None:
     flow = mapper.flow
     if event.aliases:
         raise Unavailable(
-            f"{flow.entity} has partitions, so the `key` of {flow.name} must be the primary key of {flow.resource}. "
-            "Change `key`, or use an entity without `partitions`."
+            f"{flow.entity} has partitions, so the `key` of {flow.name} must be the primary key of {flow.resource}, "
+            "like that of any other flow that reads it. Change `key`, or use an entity without `partitions`."
         )
     try:
         return None if event.error else mapper.key(event.data)
-    except Invalid:
+    except (Invalid, *EXTREME):
         return None
 
 

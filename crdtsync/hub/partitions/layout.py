@@ -94,6 +94,12 @@ def partitioned_readers(config: HubConfig, system: str) -> list[Flow]:
     return [flow for flow in config.file.flows_of(system) if flow.inbound and flow.entity not in config.entities]
 
 
+def personal_resources(config: HubConfig, system: str) -> set[str]:
+    """The resources of those `partitioned_readers` whose entities have personal data."""
+    entities = (config.file or config).entities
+    return {flow.resource for flow in partitioned_readers(config, system) if entities[flow.entity].has_personal_fields}
+
+
 def joint_flows(config: HubConfig, system: str) -> list[Flow]:
     """The flows into a system that all partitions write in one transaction.  `config` is any hub's part."""
     if (file := config.file) is None or not _has_transactions(file, system):

@@ -7,8 +7,11 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from crdtsync.hub.connector import Backlog, Gap, Page
+from crdtsync.hub import codec
+from crdtsync.hub.connector import Backlog, Event, Gap, Page
 from crdtsync.hub.packed import event_from_row, event_row
+
+UNPACKABLE = (TypeError, ValueError, RecursionError)  # what `codec.pack` raises
 
 
 @dataclass(slots=True)
@@ -33,6 +36,11 @@ class Parcel:
             "age": None if self.read_until is None else time.time() - self.read_until,
         }
 
+    def without_unpackable_values(self) -> Parcel:
+        """The events that have any become dead letters, so that they hold up no others."""
+        page = dataclasses.replace(self.page, events=list(map(_packable, self.page.events)))
+        return dataclasses.replace(self, page=page)
+
     @staticmethod
     def from_row(row: dict[str, Any]) -> Parcel:
         page = Page(
@@ -46,3 +54,19 @@ class Parcel:
             unfinished=row["unfinished"],
         )
         return Parcel(page, row["serial"], None if row["age"] is None else time.time() - row["age"])
+
+
+def _packable(event: Event) -> Event:
+    if _can_pack([event.data, event.previous]):
+        return event
+    data = {name: value for name, value in event.data.items() if _can_pack([{name: value}])}
+    reason = "The event has a value that is nested too deeply, or cannot be stored."
+    return dataclasses.replace(event, data=data, previous=None, error=event.error or reason)
+
+
+def _can_pack(row: list[Any]) -> bool:
+    try:
+        codec.pack([{"events": [row]}])  # as deep as in a call
+    except UNPACKABLE:
+        return False
+    return True

@@ -12,7 +12,7 @@ from crdtsync.hub import codec
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.packed import event_from_row, event_row
 from crdtsync.hub.partitions.inlet import Inlet
-from crdtsync.hub.partitions.parcels import Parcel
+from crdtsync.hub.partitions.parcels import UNPACKABLE, Parcel
 from crdtsync.hub.partitions.seat import Outcome, Request, Seat
 
 if TYPE_CHECKING:
@@ -34,7 +34,10 @@ class Line:
 
     def call(self, *message: Any) -> Any:
         """Raises Unavailable."""
-        *first, last = _pieces(codec.pack(message))
+        return self.call_packed(codec.pack(message))
+
+    def call_packed(self, message: bytes) -> Any:
+        *first, last = _pieces(message)
         for number, piece in enumerate(first):
             self._send("more", number, piece)
         piece, count = self._send("last", len(first), last)
@@ -91,7 +94,11 @@ class RemoteInlet:
         return serial, version
 
     def offer(self, session: str, parcel: Parcel) -> bool:
-        return bool(self._line.call("offer", session, parcel.as_row()))
+        try:
+            message = codec.pack(["offer", session, parcel.as_row()])
+        except UNPACKABLE:
+            message = codec.pack(["offer", session, parcel.without_unpackable_values().as_row()])
+        return bool(self._line.call_packed(message))
 
     def wait(self, session: str) -> bool:
         return bool(self._line.call("wait", session))

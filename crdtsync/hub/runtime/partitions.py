@@ -13,10 +13,13 @@ from crdtsync import errors
 from crdtsync.hub import codec
 from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations import actions, status, verify, why
-from crdtsync.hub.operations.partitions import answer, call_name
+from crdtsync.hub.operations.partitions import answer, call_name, in_partition
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.shares import partition_of
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.state import State
+from crdtsync.hub.worker import has_record
 
 if TYPE_CHECKING:
     from crdtsync import Node
@@ -39,6 +42,7 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         actions.resume,
         actions.backfill,
         actions.forget,
+        has_record,
     )
 }
 
@@ -105,6 +109,11 @@ class PartitionHost:
 
     def _own_totals(self) -> list[list[Any]]:
         return [hub.totals().as_row() for hub in list(self.hubs.values())]
+
+    def has_record(self, flow: Flow, key: str) -> bool:
+        """Ask the key's partition, wherever it is.  A connector needs it when a table takes two keys for the same."""
+        number = partition_of(key, self._config.entities[flow.entity].partitions)
+        return in_partition(State(self._node, self._config.hub.bucket), number, has_record, flow.entity, key)
 
     def give_up(self, number: int) -> None:
         """Stop a partition just before its buckets are dropped, so that another node takes over at once."""
