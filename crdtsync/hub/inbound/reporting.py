@@ -18,6 +18,7 @@ from crdtsync.hub.inbound.arrivals import TEXT_MAX
 from crdtsync.hub.inbound.express import FlowCounts, Taken
 from crdtsync.hub.logs.event_log import PAYLOAD_BYTES_MAX, Entry
 from crdtsync.hub.pages import Arrival, Finding, Origin, Outcome
+from crdtsync.hub.partitions.layout import personal_resources
 from crdtsync.hub.pipeline import Pipeline
 
 log = logging.getLogger("crdtsync.hub")
@@ -36,6 +37,7 @@ class Reporter:
         # A database has the payloads itself.
         self._keeps_payloads = not connector_class(pipeline.config.systems[system].type).marks_own_writes
         self.logs_plainly = not self._keeps_payloads and self._cipher is None  # entries have a checksum, no payload
+        self._erased_elsewhere = personal_resources(pipeline.config, system)  # `forget` does not look in this log
         self._unclaimed: set[str] = set()  # resources without a flow that the log has named
 
     def log(self, origin: Origin, taken: Taken, summaries: Sequence[Finding]) -> None:
@@ -73,6 +75,8 @@ class Reporter:
             return None
         if self._cipher is None:
             return packed
+        if not self._erased_elsewhere.isdisjoint(("", summary.arrival.event.resource)):
+            return None
         return self._cipher.seal(packed, "events") if summary.records else None  # else no erasure would find it
 
     def measure(self, origin: Origin, taken: Taken, summaries: Sequence[Finding], findings: Sequence[Finding]) -> None:

@@ -28,6 +28,7 @@ from crdtsync.hub.outbound.ordered.joint import JointWriter
 from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.strays import look_for_strays
 from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
@@ -244,7 +245,14 @@ class Hub:
         if role == MERGE:
             reconfiguration.drop_leftovers(pipeline)
             upkeep = Worker(pipeline, "upkeep", self._upkeep.run)
-            return [*merging.workers(pipeline), upkeep, Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline))]
+            found = [
+                *merging.workers(pipeline),
+                upkeep,
+                Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline)),
+            ]
+            if self.partitions is not None:
+                found.append(Worker(pipeline, "strays", partial(look_for_strays, self.config)))
+            return found
         source = Source(pipeline, role, self._exchange)
         routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
         states = [route for route in routes if route.flow.deliver == "state"]
@@ -258,7 +266,9 @@ class Hub:
         workers = [*source.workers.values(), *database.workers, *(delivery.worker for delivery in deliveries.values())]
         workers += [ChangeDelivery(pipeline, route).worker for route in routes if route.flow.deliver == "changes"]
         if self.partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
-            workers.append(JointWriter(pipeline, self.partitions.exchange, role, joint).worker)
+            writer = JointWriter(pipeline, self.partitions.exchange, role, joint).worker
+            writer.has_record = self.partitions.has_record
+            workers.append(writer)
         verifier = Verifier(pipeline, role, source, deliveries, pipeline.budget)
         return with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
 
