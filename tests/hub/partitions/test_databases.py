@@ -130,3 +130,15 @@ def test_partitions_move_between_nodes_under_load(database, tmp_path):
         other.set_buckets(["x"])
         edit_until_run_by("main", "main", "main")
         assert status.status(store)["dead_letters"] == 0
+
+
+@LONG
+def test_keys_that_the_target_takes_for_the_same_do_not_share_a_row(database, hub):
+    a, b = database("sqlite"), database("sqlite")
+    a.run(TABLE.replace("integer", "text") + "; INSERT INTO items VALUES ('7', 'seven', NULL)")
+    b.run(TABLE)
+    store = hub(file(a, b, "out", "verify = false")).pipeline.state
+    until(lambda: b.rows(ALL), SECONDS)
+    a.run("INSERT INTO items VALUES ('007', 'agent', NULL)")
+    until(lambda: status.status(store)["dead_letters"] or b.rows(ALL) != [(7, "seven", None)], SECONDS)
+    assert b.rows(ALL) == [(7, "seven", None)]
