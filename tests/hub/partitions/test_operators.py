@@ -95,7 +95,7 @@ def test_commands(systems, hub, tmp_path):
         def run(*arguments):
             return call("hub", *arguments, "--node", server.address)
 
-        for command in ("dlq list", "conflicts list", "events", "history", "report", "view sync-state"):
+        for command in ("dlq list", "conflicts list", "events", "history", "report", "view sync_state"):
             whole, part = run(*command.split()), run(*command.split(), "--partition", "1")
             assert (whole.code, part.code, "--partition" in whole.err) == (0, 0, True), (command, whole, part)
         assert "numbered from 0 to 2" in run("events", "--partition", "3").err
