@@ -17,7 +17,7 @@ from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
-from crdtsync.storage.retired import walk
+from crdtsync.storage.retired import Rows, walk
 from crdtsync.storage.retirements import SEALED, Retirements
 from crdtsync.storage.table.encoding import KEY_MAX, ROWS, decode_log, rowkey_of
 from crdtsync.storage.table.encoding import LOG as EVENT_LOG
@@ -87,13 +87,18 @@ class Fold:
                     yield from self._fold_into(key)
 
     def _unfolded(self) -> list[int]:
-        """Return the actors of this marker and of the superseded ones that did not finish, the earliest first."""
+        """Return the actors of this marker and of the superseded ones that did not finish, the earliest first.
+
+        Markers that did not know of each other count as unfinished, since each may have left a target of its own.
+        Two such folds both finish only if the servers were rolled back between them.
+        """
         rows, name = self._bucket.retired.rows, self._bucket.name
         unfinished, todo = set[int](), [self.marker]
         while todo:
             unfinished.add(marker := todo.pop())
-            inner = (actor for actor in rows[marker] if actor in rows and actor not in unfinished)
-            todo += [actor for actor in inner if not self._retirements.finished(name, actor)]
+            inner = [actor for actor in rows[marker] if actor in rows]
+            again = _concurrent(inner, rows).union(one for one in inner if not self._retirements.finished(name, one))
+            todo += sorted(again - unfinished)
         markers = walk([self.marker], rows, only=unfinished)
         return [actor for marker in markers for actor in rows[marker] if actor not in rows]
 
@@ -150,3 +155,11 @@ class Fold:
         self._retirements.write(self._bucket.name, self.marker, rows)
         self.removed += len(cells)
         return True
+
+
+def _concurrent(markers: list[int], rows: Rows) -> set[int]:
+    """Return the markers that some of `markers` are or imply, but not all."""
+    if len(markers) < 2:
+        return set()
+    histories = [set(walk([marker], rows)) for marker in markers]
+    return set.union(*histories) - set.intersection(*histories)

@@ -556,6 +556,24 @@ def test_the_feed_reports_lost_increments_that_are_handed_back_as_a_fold() -> No
         assert restored.count("c") == 110 and b"c\0p" in found
 
 
+def test_the_targets_of_two_folds_from_before_and_after_a_rollback_become_one() -> None:
+    edge, server = pair()
+    server.write(increment, "other", 1)
+    restored = server.clone()
+    restored.restart()
+    for machine, amount in ((server, 10), (restored, 100)):
+        machine.write(increment, "c", amount)
+        machine.fold()
+    sync(edge, server)
+    edge.store.replay.begin(BUCKET, hand_back=True)
+    refetch(edge, restored)
+    send(edge, restored)
+    restored.store.retirements.activate(BUCKET, *restored.store.retirements.pending(BUCKET))
+    restored.fold()
+    restored.collect()
+    assert restored.count("c") == 110 and len(bucket_of(restored.store).scan(b"c\0p")) == 1
+
+
 def test_a_retirement_waits_until_the_reset_of_a_retired_cell_is_sent() -> None:
     edge, server = shared_counter()
 
