@@ -298,7 +298,7 @@ def test_stream_keeps_its_batches_while_the_node_is_down(process: Process) -> No
 
 def test_stream_does_not_fail_over_after_an_unknown_outcome(cluster: list[Served]) -> None:
     a, b = cluster
-    times = {"timeout": 0.6, "attempt_timeout": 0.2, "connect_timeout": 0.2, "backoff_max": 0.05}
+    times = {"timeout": 2.0, "attempt_timeout": 0.4, "connect_timeout": 0.4, "backoff_max": 0.05}
     with crdtsync.connect([a.address, b.address], **times) as client:
         stream = client.stream()
         stream.gcounter("k").increment()

@@ -6,6 +6,7 @@ import re
 
 import msgspec
 
+from crdtsync.bounds import INTEGER_MAX
 from crdtsync.config import SECONDS_MAX, Config, check_address, check_can_serve, is_socket
 from crdtsync.errors import ConfigError
 from crdtsync.web.addresses import check_http, check_metrics
@@ -30,9 +31,7 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, k
     log_format: str = "text"  # text, or json for one object per line
     log_level: str = "info"  # minimum log level: debug, info, warning or error
     workers: int = 1  # processes that divide the hub's partitions among them, the node's own included
-    partitions: str = (
-        ""  # numbers of the hub's partitions that this machine holds, such as "0-3,8", or "none"; empty: all
-    )
+    partitions: str = ""  # the hub's partitions that this machine holds, such as "0-3,8", or "none"; empty: all
 
     stop_timeout: float = 25.0  # seconds allowed for a graceful shutdown; then the process exits, without data loss
 
@@ -47,6 +46,8 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, k
                 raise ConfigError(f"{name} is {getattr(self, name)!r}; it must be one of {', '.join(allowed)}.")
         if self.workers < 1:
             raise ConfigError(f"workers is {self.workers}; it must be at least 1, which is the node itself.")
+        if self.workers > INTEGER_MAX["workers"]:
+            raise ConfigError(f"workers is too large; it may be at most {INTEGER_MAX['workers']:,}.")
         partition_numbers(self.partitions)
         return self
 

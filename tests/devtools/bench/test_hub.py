@@ -22,7 +22,7 @@ def require(system: str) -> None:
 
 
 def test_group_has_every_hub_target() -> None:
-    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {f"H{n}" for n in range(1, 11)}
+    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {f"H{n}" for n in range(1, 12)}
 
 
 def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -68,6 +68,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
     assert goals == {id: [f"{goal} of the peer"] for id, goal in ratios.items()} | {
         "E2": ["≥ 2 of the peer"] * 3, "H1": ["≥ 2 of the peer", "≥ 10,000/s"], "H2": ["≤ 100 ms"],
         "H8": ["≥ 0.95 of the peer", "≥ 20"], "S10": ["≥ 1 of the peer", "≤ 2 of the peer"],
+        "H11": ["≥ 1.8 of the peer", "≥ 1.8 of the peer"],
         "Q2": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"], "Q5": ["≥ 0.8 of the peer", "≥ 0.5 of the peer"],
         "H4": ["≤ 1.25", "≤ 1.25", "≤ 400 MB"], "S1": ["≤ 15 s"], "S3": ["≤ 300 MB"],
     }  # fmt: skip
@@ -127,7 +128,7 @@ def test_suite_is_run_reported_and_published(
         (root / publish.PAGE).read_text()
     )
     readme = (root / publish.README).read_text()
-    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**13 of the 42 judged goals are not" in readme
+    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**15 of the 44 judged goals are not" in readme
 
 
 def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -155,7 +156,7 @@ def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypa
     page = (root / publish.PAGE).read_text()
     assert "The results come from 2 separate runs, of commits abc, def." in page
     assert re.search(r"^C1, .* H4, H7, .* S10: run on 2020-01-01 at 10:00 UTC\. .* commit abc\.", page, re.M)
-    assert re.search(r"^H5, H6, H8, H9, H10: run on .* commit def\.", page, re.M)
+    assert re.search(r"^H5, H6, H8, H9, H10, H11: run on .* commit def\.", page, re.M)
 
 
 def test_result_of_an_earlier_method_is_marked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
