@@ -133,11 +133,11 @@ def test_a_new_filter_removes_records_from_the_target(site):
 
 
 def test_erasing_reaches_the_links_of_former_flows(site):
-    site.a.put("K", x="ada")
+    site.a.put("K", x="grace")  # no random id of hex digits can spell it
     site.run("", flow("a", "in", "dry_run = true"))
     site.run("", flow("a", "in"))
     requests.erase(site.running.pipeline, "item", "K")
-    assert not [item.key for item in site.running.node.items("~hub/e/") if b"ada" in item.value]
+    assert not [item.key for item in site.running.node.items("~hub/e/") if b"grace" in item.value]
 
 
 def test_a_write_through_the_api_while_no_hub_runs_keeps_its_time(site):
