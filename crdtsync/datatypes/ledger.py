@@ -10,7 +10,7 @@ A count is a level at a time; the latest count supersedes the movements up to an
 
 A count that is dated in the future would hide every movement until then. So the next count on a member replaces it,
 although it is earlier. A movement that is dated in the future would outlast every count until then, so a count on a
-member dates it anew. An edge node does neither, because its own clock may be the wrong one.
+member gives it a new date. An edge node does neither, because its own clock may be the wrong one.
 
 `Total` keeps the sum of the movements up to date, so that reading does not scan them.
 """

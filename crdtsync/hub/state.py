@@ -26,7 +26,7 @@ FORMAT = 2  # the latest.  A cluster stays at format 1 until all its hubs can re
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
 
-PARTITION_BUCKETS = "~partition-"  # a node holds these only if it names them
+PARTITION_BUCKETS = "~partition-"  # as in membership/placement.py: a node holds these only if it names them
 
 # In the records' bucket.
 ROOT = "~hub/"

@@ -67,7 +67,7 @@ class Worker:
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
         self.lender: Callable[[], Worker | None] = lambda: None  # a thread that does its job now, if any
         self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
-        self.stand_in: Connector | None = None  # used in place of its own connector for now
+        self.stand_in: Connector | None = None  # while it is set, `connector` returns it
         self.has_record: Callable[[Flow, str], bool] = self._has_record  # for its connector
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None

@@ -33,7 +33,7 @@ LOOK_MAX = 1.0  # seconds that one look can add to a silence, since the parent m
 
 
 class Launch(NamedTuple):
-    """All that a child is told when it starts."""
+    """The settings that a child gets when it starts."""
 
     directory: Path
     config: Config
@@ -86,7 +86,7 @@ class Child:
 
     @property
     def is_leaving(self) -> bool:
-        """Whether its process has been told to leave the cluster."""
+        """Whether its process has been asked to leave the cluster."""
         return self._process is not None and self._order is not None and self._order.leave
 
     @property

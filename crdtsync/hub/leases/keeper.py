@@ -68,7 +68,7 @@ class Keeper:
         """Return the terms of those roles that this node has, and release all others.
 
         A role in `take` is taken if it is free and its record is still the given one.  That is awaited for a moment;
-        otherwise a later call returns it.  A role in `keep` is never taken anew, and its term may be over.
+        otherwise a later call returns it.  A role in `keep` is never taken again, and its term may be over.
         """
         with self._changed:
             unwanted = [role for role, term in self._terms.items() if role not in take or term.is_over]

@@ -4,7 +4,7 @@ The main hub stores the stream's position, and so lets the system forget a page,
 on disk.  After any failure the stream starts again from that position, and the partitions recognise the repeats.
 
 Parcels with events have rising *serials*, and both sides store the last one that is safe.  A partition that comes back
-with an earlier one has lost events, as after a failover to a replica that was behind, and is told of a gap.
+with an earlier one has lost events, as after a failover to a replica that was behind, so it gets a gap.
 """
 
 from __future__ import annotations

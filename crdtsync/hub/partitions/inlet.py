@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.partitions.parcels import Parcel
 
-WAIT_SECONDS = 1.0  # for which one call waits, so that a long page is told from a node that does not answer
+WAIT_SECONDS = 1.0  # the longest wait of one call, so that a slow page does not look like a dead node
 
 
 class Receiver(Protocol):

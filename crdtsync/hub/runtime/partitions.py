@@ -28,7 +28,7 @@ log = logging.getLogger("crdtsync.hub")
 
 LOOK_SECONDS = 0.2
 TOTALS_SECONDS = 1.0
-WORKER_MARK = "~worker-"  # in the name of a worker, after that of its node
+WORKER_MARK = "~worker-"  # as in membership/workers.py, which the hub may not import
 PLACING_SECONDS = 1.0
 GIVEN_UP_SECONDS = 10.0  # after which a partition runs again if its buckets have stayed
 # What a node that does not hold a partition may ask of this one.

@@ -117,7 +117,7 @@ def publish(pipeline: Pipeline) -> None:
 
 
 def _note_unread_flows(pipeline: Pipeline) -> None:
-    """A partition that no longer runs cannot `drop_leftovers`, so it is told of a gap if its flow returns."""
+    """A partition that no longer runs cannot `drop_leftovers`, so it gets a gap if its flow returns."""
     rows, flows = pipeline.state.rows, (pipeline.config.file or pipeline.config).flows
     read = {flow.name for flow in flows if flow.inbound}
     for flow in rows.get(state.CONFIG, {}).get("partitioned_flows", ()):

@@ -24,7 +24,7 @@ class Rules(Protocol):
     is_server: bool  # GC horizons travel only from a server to a device
 
     def shares(self, bucket: str) -> bool: ...  # whether the session is about this bucket at all
-    def omits(self, bucket: str) -> bool: ...  # whether a shared bucket is kept from the peer for now
+    def omits(self, bucket: str) -> bool: ...  # whether a shared bucket is currently withheld from the peer
     def may_send(self, bucket: str) -> bool: ...
     def accepts(self, bucket: str) -> bool: ...
     def horizon(self, bucket: str, floor: Clock) -> Clock: ...  # the GC horizon as the peer is told it

@@ -3,7 +3,7 @@
 Each hub stores what it reads in a store of its own, and no write can cover both that and Kafka.  So a hub claims a page
 before it stores it, by committing the offset after it.  The broker refuses the commit of a member that has lost its
 partitions, so each message gets exactly one hub.  The commit's metadata has each hub's latest range, and every hub
-passes on those of the others.  A hub whose store ends before its range does, reads the rest, whoever has the partition
+passes on those of the others.  A hub that has stored only a part of its range reads the rest, whoever has the partition
 by then.
 """
 

@@ -57,7 +57,7 @@ class Fitter:
             raise _misfit(value, _describe(node), path) from None
 
     def _fit_union(self, value: Any, branches: list[Any], path: str) -> tuple[str, Any]:
-        """The name of the branch and the value, which is how fastavro is told the branch."""
+        """The name of the branch and the value, the form in which fastavro takes a union."""
         nodes = [node for node in map(self._schema.node, branches) if (node["type"] == "null") == (value is None)]
         misfits = []
         for node in sorted(nodes, key=lambda node: not _is_own_type(value, node)):

@@ -105,7 +105,7 @@ class Schema:
 
 
 def _prepared(type: Any, keeps_connect_types: bool) -> Any:
-    """A type whose logical types are ours to convert.  Defaults are set aside, as fastavro refuses some of Java's."""
+    """A type whose logical types the hub converts.  It omits defaults, since fastavro refuses some of Java's."""
     if isinstance(type, list):
         return [_prepared(branch, keeps_connect_types) for branch in type]
     if isinstance(type, str) and type != "float":
