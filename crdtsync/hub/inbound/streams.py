@@ -71,7 +71,7 @@ class PageReader:
             self._apply(method, self._own_part(self._unstored, None, worker), None)
             self._unstored = None
         position = self._begin(method, worker)
-        pages: Iterator[Page] = getattr(worker.connector, method)(position)
+        pages = self._open(method, position, worker)
         asked = time.time()
         try:
             for page in pages:
@@ -113,6 +113,10 @@ class PageReader:
             self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
         note_generated_keys(self._store, worker.connector)
         return self._store.rows.get(self._position_key(method))
+
+    def _open(self, method: Method, position: Any, worker: Worker) -> Iterator[Page]:
+        pages: Iterator[Page] = getattr(worker.connector, method)(position)
+        return pages
 
     def _position_key(self, method: Method) -> str:
         return f"{state.POSITIONS}{self._system}/{method}"

@@ -19,11 +19,10 @@ from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
 from crdtsync.hub import codec, state
-from crdtsync.hub.config.routes import compile_routes
-from crdtsync.hub.connector import Event, Gap, Page, Unavailable
+from crdtsync.hub.connector import Gap, Page, Unavailable
+from crdtsync.hub.partitions.divider import Divider
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.inlet import Receiver
-from crdtsync.hub.partitions.keys import Splitter
 from crdtsync.hub.partitions.parcels import Parcel
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
@@ -41,14 +40,8 @@ class Dispatcher:
 
     def __init__(self, pipeline: Pipeline, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
         """`flows` are the partitioned ones that read it."""
-        file = pipeline.config.file
-        assert file is not None
-        routes = compile_routes(file, pipeline.cipher)
         self._exchange, self._system, self._rows = exchange, system, pipeline.state.rows
-        self._splitters = {
-            flow.resource: Splitter(routes[flow.name].mapper, file.entities[flow.entity].partitions) for flow in flows
-        }
-        self._shared = {flow.resource for flow in pipeline.config.flows_of(system) if flow.inbound}
+        self._divider = Divider(pipeline.config, system, pipeline.cipher)
         # The flows that are back in the file, until the partitions have stored a gap for them.
         self._returned = [flow for flow in flows if self._rows.get(state.UNREAD + flow.name)]
         self._couriers: list[_Courier] = []
@@ -76,7 +69,7 @@ class Dispatcher:
 
     def _attach_all(self, worker: Worker, session: str) -> bool:
         safe = self._rows.get(state.DISPATCHED + self._system, [])
-        count = max(splitter.partitions for splitter in self._splitters.values())
+        count = self._divider.partitions
         deadline = time.monotonic() + PATIENCE_SECONDS
         while (number := len(self._couriers)) < count and not (worker.stopping or worker.paused):
             try:
@@ -103,7 +96,7 @@ class Dispatcher:
             self._report_returned_flows(worker, patience)
         if page.position is not None:
             self._position = codec.unpack(codec.pack(page.position))  # the connector may reuse its own
-        own, shares = self._divide(page.events)
+        own, shares = self._divider.divide(page)
         self._cuts.before_page(self._system, sum(map(len, shares)), worker)
         for courier, events in zip(self._couriers, shares, strict=True):
             courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, patience)
@@ -140,32 +133,6 @@ class Dispatcher:
             if has_caught_up or (version is not None and version >= self._furthest):
                 self._furthest = None
         return self._furthest is None
-
-    def _divide(self, events: list[Event]) -> tuple[list[Event], list[list[Event]]]:
-        """(the main hub's events, each partition's), all in their order."""
-        splitters = {each: self._splitter_for(each) for each in {event.resource for event in events}}
-        kept = {each for each, splitter in splitters.items() if splitter is None or self._shared & {"", each}}
-        # A copy, if a partition's thread gets the event too.
-        own = [
-            dataclasses.replace(each) if splitters[each.resource] else each for each in events if each.resource in kept
-        ]
-        passed: list[tuple[Splitter, Event]] = []
-        for event in events:
-            if (splitter := splitters[event.resource]) is not None and event.previous:
-                passed += [(splitter, each) for each in splitter.without_key_changes(event)]
-            elif splitter is not None:
-                passed.append((splitter, event))
-        numbers = {
-            splitter: iter(splitter.split([event for taker, event in passed if taker is splitter]))
-            for splitter in set(filter(None, splitters.values()))
-        }
-        shares: list[list[Event]] = [[] for _ in self._couriers]
-        for splitter, event in passed:
-            shares[next(numbers[splitter])].append(event)
-        return own, shares
-
-    def _splitter_for(self, resource: str) -> Splitter | None:
-        return self._splitters.get(resource) or self._splitters.get("")
 
 
 def _about(partition: int, error: Exception) -> Unavailable:
