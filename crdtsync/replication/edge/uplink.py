@@ -162,11 +162,15 @@ class Uplink:
 
     def _is_ahead(self, theirs: m.EdgeBucket) -> bool:
         """Return whether the server's `lost` still holds, and is not about own changes that only lack the right."""
-        buckets, bucket = self.ctx.store.buckets, theirs.bucket
-        if self.may_send(bucket):
-            return not self.ctx.replica.implies(bucket, theirs.clock, buckets.floor(bucket))
-        ahead = not self.ctx.replica.implies(bucket, theirs.clock, buckets.clock(bucket))
-        return ahead and not self.holdings.unconfirmed(bucket)
+        store, bucket, implies = self.ctx.store, theirs.bucket, self.ctx.replica.implies
+        if not implies(bucket, theirs.clock, store.buckets.floor(bucket)):
+            return True
+        clock = store.buckets.clock(bucket)
+        if self.may_send(bucket) or implies(bucket, theirs.clock, clock):
+            return False
+        # An actor without a name, as after a full disk, is likely a server's. If not, a rescue file gets its writes.
+        named = {actor: seq for actor, seq in clock.items() if store.identity.node_of(actor)}
+        return not self.holdings.unconfirmed(bucket, named)
 
     def _replace(self, bucket: str, reason: str) -> None:
         log.warning("%s: bucket %r %s, and is fetched again", self.ctx.store.node, bucket, reason)

@@ -370,6 +370,24 @@ def test_a_read_only_device_replaces_its_copy_if_both_sides_have_collected_more(
     assert elements(reader, "b") == ["kept"]
 
 
+@pytest.mark.parametrize("is_collected", [False, True])
+def test_a_read_only_device_gives_up_lost_events_whose_writer_it_cannot_name(is_collected: bool) -> None:
+    fleet = Fleet(edge_roles={"reader": EdgeRole(read=("b",))})
+    write(fleet.servers[0], "b", add, "s", "kept")
+    reader = fleet.device("reader", role="reader")
+    copies = snapshot(fleet)
+    write(fleet.servers[0], "b", add, "s", "lost")
+    if is_collected:
+        write(fleet.servers[0], "b", remove, "s", "kept")
+    collected(fleet, reader)
+    reader.kill()
+    roll_back(fleet, copies)
+    reader.start()
+    reader.store.identity.writers.names.clear()  # as if the disk had been full when they arrived
+    collected(fleet, reader)
+    assert elements(reader, "b") == ["kept"] and not reader.engine.holdings.pending()
+
+
 def test_a_lease_that_ran_out_while_the_server_was_down_starts_once_more() -> None:
     fleet = Fleet()
     (server,) = fleet.servers
