@@ -87,6 +87,8 @@ class PageReader:
                     if keeps_pages:
                         self._unstored = page
                     raise
+                if method == "stream" and self._dispatcher is not None:
+                    self._dispatcher.own_part_stored()
                 if page.blocked is not None:
                     self._note_blocked(worker, page.blocked)
                 if method == "stream":

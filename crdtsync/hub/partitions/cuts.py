@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from crdtsync.hub.worker import WAKE, Worker
 
 OPEN_SECONDS = 30.0  # for which the rest of a source's transaction is awaited
+STILL_SECONDS = 5.0  # for which a reader waits for a cut, before it lets the streams go on
 EVENTS_AHEAD = 15_000  # of a round in progress, so that the next can still take all that is due
 
 
@@ -21,8 +22,9 @@ class Cuts:
         self._changed = threading.Condition()
         self._uneven: dict[str, float] = {}  # by system, since when
         self._interrupted: set[str] = set()  # the systems that stay uneven until they are attached again
+        self._unstored: dict[str, float] = {}  # by system, since when the main hub has yet to store its part of a page
         self._parcels = 0  # that are on their way
-        self._holders = 0  # writers that wait for a cut, or plan at it
+        self._holders = 0  # writers and readers that wait for a cut, or work at it
         self._since_cut = Counter[str]()  # by the system that is written to, the events that have come since
         self._in_round: set[str] = set()
 
@@ -59,10 +61,46 @@ class Cuts:
             self._interrupted.discard(system)
             self.after_page(system, is_even=is_even)
 
+    def note_own_part(self, system: str, *, is_stored: bool) -> None:
+        with self._changed:
+            if is_stored:
+                self._unstored.pop(system, None)
+            else:
+                self._unstored.setdefault(system, time.monotonic())
+            self._changed.notify_all()
+
     def count_parcels(self, change: int) -> None:
         with self._changed:
             self._parcels += change
             self._changed.notify_all()
+
+    # -- for derived entities
+
+    @contextmanager
+    def still(self, sources: set[str], is_stopping: Callable[[], bool]) -> Iterator[bool]:
+        """Hold the streams of `sources` at a cut that the main hub's entities share.  Gives False if none has come."""
+        with self._changed:
+            self._holders += 1
+        try:
+            yield self._await_cut(sources, is_stopping)
+        finally:
+            with self._changed:
+                self._holders -= 1
+                self._changed.notify_all()
+
+    def _await_cut(self, sources: set[str], is_stopping: Callable[[], bool]) -> bool:
+        """A source that has long been inside a transaction is not waited for, since that holds the other streams."""
+        began = time.monotonic()
+        with self._changed:
+            while True:
+                open_since = [
+                    since for system, since in (*self._uneven.items(), *self._unstored.items()) if system in sources
+                ]
+                if not (open_since or self._parcels):
+                    return True
+                if time.monotonic() > min([began, *open_since]) + STILL_SECONDS or is_stopping():
+                    return False
+                self._changed.wait(WAKE)
 
     # -- for writers
 

@@ -98,6 +98,8 @@ class Dispatcher:
             self._position = codec.unpack(codec.pack(page.position))  # the connector may reuse its own
         own, shares = self._divider.divide(page)
         self._cuts.before_page(self._system, sum(map(len, shares)), worker)
+        if own:
+            self._cuts.note_own_part(self._system, is_stored=False)
         for courier, events in zip(self._couriers, shares, strict=True):
             courier.send(dataclasses.replace(page, events=events, position=self._position), read_until, patience)
         self._cuts.after_page(self._system, is_even=self._has_passed_all(page) and not page.unfinished)
@@ -109,6 +111,10 @@ class Dispatcher:
         if serials != self._rows.get(state.DISPATCHED + self._system):
             self._rows.put(state.DISPATCHED + self._system, serials)
         return dataclasses.replace(page, events=own, position=self._position)
+
+    def own_part_stored(self) -> None:
+        """Call it once the page that `dispatch` has returned is stored."""
+        self._cuts.note_own_part(self._system, is_stored=True)
 
     def _report_returned_flows(self, worker: Worker, patience: _Patience) -> None:
         """Like any flow that returns, they read their records again if they can."""

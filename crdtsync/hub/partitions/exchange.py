@@ -1,16 +1,16 @@
-"""Connects the main hub with the inlets and seats of its partitions, in this process or on other nodes."""
+"""Connects the main hub with the inlets, seats and outlets of its partitions, in this process or on other nodes."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.partitions.cuts import Cuts
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS, Inlet, Receiver
-from crdtsync.hub.partitions.remote import Address, Line, RemoteInlet, RemoteSeat, Terminal
+from crdtsync.hub.partitions.remote import Address, Line, Outlet, RemoteInlet, RemoteOutlet, RemoteSeat, Terminal
 from crdtsync.hub.partitions.seat import Participant, Seat
 from crdtsync.hub.spec import HubConfig
 
@@ -44,10 +44,18 @@ class Exchange:
     def serving(self, partition: int, system: str, served: Inlet | Seat) -> Iterator[None]:
         """It is closed at the end."""
         address = ("inlet" if isinstance(served, Inlet) else "seat", partition, system)
-        terminal = self._terminals[address] = Terminal(served)
+        with self._reachable(address, Terminal(served)), closing(served):
+            yield
+
+    def serving_outlet(self, partition: int, name: str, outlet: Outlet) -> AbstractContextManager[None]:
+        """Each thread that reads needs a `name` of its own."""
+        return self._reachable(("outlet", partition, name), Terminal(outlet))
+
+    @contextmanager
+    def _reachable(self, address: Address, terminal: Terminal) -> Iterator[None]:
+        self._terminals[address] = terminal
         try:
-            with closing(served):
-                yield
+            yield
         finally:
             if self._terminals.get(address) is terminal:
                 del self._terminals[address]
@@ -70,6 +78,10 @@ class Exchange:
     def find_seat(self, partition: int, system: str) -> tuple[Participant, dict[str, bool] | None]:
         """Likewise its seat, and the result of `ready`."""
         return self._find(("seat", partition, system), RemoteSeat, lambda seat: seat.ready())
+
+    def find_outlet(self, partition: int, name: str, question: list[Any]) -> tuple[Outlet, list[Any] | None]:
+        """Likewise an outlet, and its answer."""
+        return self._find(("outlet", partition, name), RemoteOutlet, lambda outlet: outlet.read(question))
 
     def _find(self, address: Address, remote: Callable[[Line], Any], greet: Callable[[Any], T]) -> tuple[Any, T]:
         if (terminal := self._terminals.get(address)) is not None:

@@ -102,16 +102,16 @@ def personal_resources(config: HubConfig, system: str) -> set[str]:
 
 def joint_flows(config: HubConfig, system: str) -> list[Flow]:
     """The flows into a system that all partitions write in one transaction.  `config` is any hub's part."""
-    if (file := config.file) is None or not _has_transactions(file, system):
+    if (file := config.file) is None or not has_transactions(file, system):
         return []
     readers = (flow for flow in file.flows if flow.inbound and file.entities[flow.entity].is_partitioned)
-    entities = {flow.entity for flow in readers if _has_transactions(file, flow.system)}
+    entities = {flow.entity for flow in readers if has_transactions(file, flow.system)}
     writers = [flow for flow in file.flows_of(system) if flow.outbound and flow.entity in entities and flow.atomic]
     return [
         flow for flow in writers if flow.deliver == "state" and not (flow.dry_run or flow.rate or flow.tier == "batch")
     ]
 
 
-def _has_transactions(config: HubConfig, system: str) -> bool:
+def has_transactions(config: HubConfig, system: str) -> bool:
     with closing(new_connector(config, system)) as connector:
         return connector.can("transaction")

@@ -1,11 +1,11 @@
-"""A partition's inlets and seats, as the main hub uses them from another process."""
+"""A partition's inlets, seats and outlets, as the main hub uses them from another process."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import fields
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync import errors
 from crdtsync.hub import codec
@@ -20,14 +20,21 @@ if TYPE_CHECKING:
 
 PIECE_BYTES = 1 << 20  # a call between nodes is bounded, and a page or a batch is not
 
-Address = tuple[str, int, str]  # "inlet" or "seat", the partition and the system
+Address = tuple[str, int, str]  # "inlet", "seat" or "outlet", the partition, and the system or the outlet's name
 
 _write_row = attrgetter(*(each.name for each in fields(Write)))
 _result_row = attrgetter(*(each.name for each in fields(Result)))
 
 
+class Outlet(Protocol):
+    """Where the main hub reads a partition's records; see `derived/outlet.py`."""
+
+    def read(self, question: list[Any]) -> list[Any] | None:
+        """Raises Unavailable."""
+
+
 class Line:
-    """To one inlet or seat on another node.  Only one thread at a time may use it."""
+    """To one inlet, seat or outlet on another node.  Only one thread at a time may use it."""
 
     def __init__(self, node: Node, member: str, name: str, address: Address, timeout: float) -> None:
         self._node, self._member, self._name, self._address, self._timeout = node, member, name, address, timeout
@@ -62,9 +69,9 @@ def _pieces(packed: bytes) -> list[bytes]:
 
 
 class Terminal:
-    """The other end of the lines to one inlet or seat."""
+    """The other end of the lines to one inlet, seat or outlet."""
 
-    def __init__(self, served: Inlet | Seat) -> None:
+    def __init__(self, served: Inlet | Seat | Outlet) -> None:
         self.served = served
         self._pieces: dict[str, list[bytes]] = {}  # by caller, of its large message or of the large answer to it
 
@@ -78,11 +85,26 @@ class Terminal:
             return b"", 0
         if verb == "last":
             message = codec.unpack(b"".join([*earlier[:number], piece]))
-            is_inlet = isinstance(self.served, Inlet)
-            earlier, number = _pieces(codec.pack((_use_inlet if is_inlet else _use_seat)(self.served, *message))), 0
+            earlier, number = _pieces(codec.pack(self._use(message))), 0
         if number + 1 < len(earlier):
             self._pieces[caller] = earlier
         return earlier[number], len(earlier)
+
+    def _use(self, message: list[Any]) -> Any:
+        if isinstance(self.served, Inlet):
+            return _use_inlet(self.served, *message)
+        if isinstance(self.served, Seat):
+            return _use_seat(self.served, *message)
+        return self.served.read(message)
+
+
+class RemoteOutlet:
+    def __init__(self, line: Line) -> None:
+        self._line = line
+
+    def read(self, question: list[Any]) -> list[Any] | None:
+        answer: list[Any] | None = self._line.call(*question)
+        return answer
 
 
 class RemoteInlet:
