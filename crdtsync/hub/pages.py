@@ -15,6 +15,7 @@ from crdtsync.hub.spec import Flow
 
 T = TypeVar("T")
 Outcome = Literal["applied", "unchanged", "duplicate", "filtered", "ignored", "quarantined", "dry_run"]
+Replaced = dict[str, dict[str, list[Any]]]  # by the key of a link's row and by field, values that writes have replaced
 EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
 
 
@@ -35,6 +36,7 @@ class Origin(Struct, frozen=True):
     baseline: bool = False  # they come from a backfill
     attempts: int = 0  # of a dead letter that is replayed
     filling: frozenset[str] = frozenset()  # flows whose first backfill since their mapping changed is not complete
+    replaced: Replaced | None = None  # since they were asked for; see `edits/slow_reads.py`
 
 
 class Arrival(Struct, gc=False):
