@@ -11,6 +11,7 @@ The rules for one record in one system are in `links/`.  This package applies th
 | `filters`        | notes that a row has left the flow's `where`, or is back          |
 | `overlaps`       | tells apart the rows of a system that have one key for a while    |
 | `echoes`         | leaves out of an echo what may have happened in a gap of the log  |
+| `slow_reads`     | leaves out of a poll what the hub has replaced since it began     |
 | `restores`       | refuses a new row under the key of one that a restore has removed |
 | `settled`        | a compiled shortcut for settled records                           |
 | `movements`      | posts the lines of a document, such as an order, to ledgers       |

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.edits import echoes, restores
+from crdtsync.hub.edits import echoes, restores, slow_reads
 from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.edits.keys import KeyReader
@@ -165,6 +165,10 @@ class RecordReader:
         """Returns whether the snapshot has edits."""
         route, event = self._route, arrival.event
         link = self._link(work, record, snapshot, own=event.own)
+        if arrival.origin.replaced and (replaced := arrival.origin.replaced.get(route.link_prefix + record.key)):
+            if (rest := slow_reads.after_writes(snapshot, replaced, link.known)) is None:
+                return False
+            snapshot = rest
         gap, awaited, echoed = None if route.rules.history else echoes.open_gap(work, route), {}, False
         if event.own and self._written_amounts:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)

@@ -1,0 +1,53 @@
+"""Keeps a poll or a scan that a write of the hub has overtaken from undoing that write.
+
+A write's response normally has a version, which puts an earlier read in its place.  Without one, as from a plain HTTP
+endpoint, the read would follow the write, and the value that the write has replaced would pass for an edit.  So each
+read under way is told what such writes replace.  If somebody has entered the old value again, the next read shows it.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from crdtsync.hub.links.edit import EXISTS, Snapshot
+from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.pages import Replaced
+
+
+class SlowReads:
+    """The reads that are under way.  Each is made and applied by one thread."""
+
+    def __init__(self) -> None:
+        self._open: dict[int, tuple[str, Replaced]] = {}  # by thread
+
+    @contextmanager
+    def reading(self, system: str) -> Iterator[None]:
+        """Enter it before the first request, and leave it once the last page is applied."""
+        self._open[threading.get_ident()] = system, {}
+        try:
+            yield
+        finally:
+            del self._open[threading.get_ident()]
+
+    def replaced(self) -> Replaced | None:
+        """Since this thread's read began.  Use it under the pipeline's lock."""
+        read = self._open.get(threading.get_ident())
+        return None if read is None else read[1]
+
+    def note_write(self, system: str, link_key: str, intent: Intent) -> None:
+        """It was applied, in an unknown version.  Call it under the pipeline's lock, with the key of the link's row."""
+        for reader, replaced in list(self._open.values()):
+            for name, value in intent.values.items() if reader == system else ():
+                old = not value if name == EXISTS else intent.known.get(name)
+                replaced.setdefault(link_key, {}).setdefault(name, []).append(old)
+
+
+def after_writes(snapshot: Snapshot, replaced: dict[str, list[Any]], known: Snapshot) -> Snapshot | None:
+    """The snapshot with `known` values in place of the replaced ones.  None if it precedes a creation or a deletion."""
+    if snapshot[EXISTS] in replaced.get(EXISTS, ()):
+        return None
+    outdated = {name for name, value in snapshot.items() if value in replaced.get(name, ())}
+    return snapshot | {name: known[name] for name in outdated & known.keys()}
