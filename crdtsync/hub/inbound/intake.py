@@ -78,7 +78,7 @@ class Intake:
         mappings = [mapping for mapping in self._mappings if origin.flow in ("", mapping.flow.name)]
         page_id = state.unique_id()[5:]
         with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
-            origin = replace(origin, filling=frozenset(self.filling))
+            origin = replace(origin, filling=frozenset(self.filling), replaced=pipeline.slow_reads.replaced())
             with ExitStack() as spans, pipeline.work() as work:  # leaving the block merges and commits
                 taken = self._express.take(work, events, origin, page_id) if self._express else Taken()
                 rest = events[taken.events :]

@@ -38,7 +38,7 @@ class Source:
             self.verified = {flow.name for flow in flows if flow.deliver == "state" and connector.lists_records(flow)}
             self._lag = float(connector.lag())
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
-        self.gaps = self._intake.gaps
+        self._system, self.gaps = system, self._intake.gaps
         self._flows = [route.flow for route in self._intake.routes]
         self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
         passed_on = partitioned_readers(pipeline.config, system)
@@ -168,6 +168,8 @@ class Source:
     def _backfill(self, worker: Worker) -> None:
         """A backfill waits for the stream and the first poll, so that no change falls between them."""
         waiting = bool(self._pages.unstarted)
-        if waiting or not self._backfills.advance(worker, self.has_read_until):
+        with self._pipeline.slow_reads.reading(self._system):
+            is_idle = waiting or not self._backfills.advance(worker, self.has_read_until)
+        if is_idle:
             worker.disconnect()
             worker.sleep(WAKE / 4 if waiting else WAKE)

@@ -64,6 +64,10 @@ class PageReader:
             worker.disconnect()
         worker.sleep(0 if worker.paused else WAKE)
 
+    def poll(self, worker: Worker) -> bool:
+        with self._pipeline.slow_reads.reading(self._system):
+            return self.read("poll", worker)
+
     def read(self, method: Method, worker: Worker) -> bool:
         """Apply the pages of a stream or a poll.  Returns whether they came to an end."""
         keeps_pages = method == "stream" and worker.connector.counts_deliveries
@@ -200,7 +204,7 @@ class Poller:
                 return
             self._wanted = False
         began_at = time.time()
-        if self._reader.read("poll", worker):
+        if self._reader.poll(worker):
             with self._changed:
                 self.began_at = began_at
                 self._began, self._due = now, time.monotonic() + self._interval

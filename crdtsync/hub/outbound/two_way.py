@@ -224,6 +224,8 @@ class TwoWay:
         when = now if event is None or event.time is None else min(event.time, now)
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or item.intent, result.status == "ok"
+        if applied and version is None and route.rules.history:
+            self._pipeline.slow_reads.note_write(self._flow.system, route.link_prefix + record.key, intent)
         self._store_link(record, link.answered(route.rules, intent, after, version, when, applied=applied))
         self.levels.confirm(work, record, link, intent, result, after)
         if event is not None and event.ref is not None:
