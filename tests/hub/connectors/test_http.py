@@ -16,6 +16,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub import state
 from crdtsync.hub.connector import Request, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import sign
+from crdtsync.hub.links.link import Link
 from crdtsync.hub.verification import budget
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from tests.hub.connectors.messaging import (
@@ -478,3 +479,42 @@ class TestBothWaysThroughTheHub(TwoWayContract):
     @pytest.fixture
     def two_way(self, api):
         return WritableApi(api)
+
+    @pytest.mark.parametrize("is_dated", [True, pytest.param(False, marks=pytest.mark.long)])
+    @pytest.mark.parametrize("expected", [{"A": ("Kettle", 2)}, {}], ids=["update", "deletion"])
+    def test_a_poll_that_a_write_has_overtaken_does_not_undo_it(self, harness, two_way, is_dated, expected):
+        """The answer to a POST has no version that would show the poll to be older."""
+        if not is_dated:
+            two_way.toml = two_way.toml.replace('updated_field = "at"\nsince_param = "since"\n', "")
+        two_way.put("A", "Kettle", 1)
+        harness.start(two_way)
+        harness.wait_until_reading(two_way)
+        is_read, is_confirmed = threading.Event(), threading.Event()
+
+        def hold(method, page):
+            if method == "poll" and page.events:
+                is_read.set()
+                is_confirmed.wait(SECONDS)
+
+        harness.probe.loses_page = hold
+        assert is_read.wait(SECONDS)
+        if expected:
+            harness.put(expected)
+        else:
+            harness.node.delete("item:A")
+        harness.wait_for(two_way.read, expected, "The change was not written.")
+        harness.wait(lambda: not link_of(harness.node, "A").intent, "The write was not confirmed.")
+        polls = harness.probe.passes["poll"]
+        stored = []  # after each page
+        harness.probe.stops_after = lambda *_: stored.append(harness.items())
+        is_confirmed.set()
+        harness.wait(lambda: harness.probe.passes["poll"] > polls + 1, "No poll followed.")
+        assert all(each == expected for each in stored), stored
+        assert (two_way.read(), len(harness.probe.writes)) == (expected, 1)
+        two_way.put("A", "Kettle", 1)
+        harness.wait_for(harness.items, {"A": ("Kettle", 1)}, "A return to the old value was not taken for an edit.")
+
+
+def link_of(node, key):
+    (row,) = [row for row in node.items(state.entity_prefix("item") + "l/") if row.key.endswith(f"/{key}")]
+    return Link.unpack(row.value)
