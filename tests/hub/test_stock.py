@@ -61,6 +61,22 @@ def test_a_service_can_create_a_record_with_a_level_and_delete_it(hub, systems):
     until(lambda: systems["a"].get("L", None, "items") is None)
 
 
+@pytest.mark.parametrize("has_locations", [False, True])
+def test_a_new_record_does_not_show_with_its_stock_alone(hub, systems, monkeypatch, has_locations):
+    text = ITEMS.replace('"ledger"', '{ merge = "ledger", locations = ["north", "south"] }')
+    text += 'map = { title = "title", stock_north = "stock" }'
+    running, commit, shown = ready(hub(text if has_locations else ITEMS)), Committer.commit, []
+
+    def look_and_commit(*args, **options):
+        shown.append(running.node.get("item:K"))
+        commit(*args, **options)
+
+    monkeypatch.setattr(Committer, "commit", look_and_commit)
+    systems["a"].put("K", "items", title="Kettle", stock=10)
+    assert level(running, systems) == running.node.get("item:K")["stock"] == 10
+    assert None in shown and all(each is None or each.get("title") == "Kettle" for each in shown), shown
+
+
 def test_a_refused_field_does_not_hold_up_the_stock(hub, systems):
     a = systems["a"]
     a.put("K", "items", title="Kettle", stock=10)

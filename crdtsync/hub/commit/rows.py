@@ -38,7 +38,7 @@ class Part(Struct):
     def size(self) -> int:
         """An upper estimate.  The values in a record's rows may also go into its map and into the change log."""
         values = sum(map(len, filter(None, self.rows.values())))
-        fields = sum(map(len, self.updates.values()))
+        fields = sum(map(len, self.updates.values())) + len(self.ledgers)
         return (3 if self.keys else 1) * values + ROW_OVERHEAD * len(self.rows) + FIELD_OVERHEAD * fields
 
     def copy(self) -> Copy:
@@ -94,7 +94,13 @@ def _expanded_part(records: EntityWork, record: Record, owns_records: bool) -> P
     if not (rows or updates or record.delete):
         return None
     by_key = {record.key: updates} if updates else {}
-    return Part(rows, records.entity, [record.key], by_key, record.delete, True, record.ledgers, record.is_renamed)
+    return Part(rows, records.entity, [record.key], by_key, record.delete, True, _ledgers(record), record.is_renamed)
+
+
+def _ledgers(record: Record) -> dict[str, list[dict[str, Any]]]:
+    if not (record.first_counts and record.merged.exists):
+        return record.ledgers
+    return record.ledgers | {name: [{"level": one.level, "at": one.at}] for name, one in record.first_counts.items()}
 
 
 def _settled_rows(records: EntityWork, record: Record) -> PackedRows | None:

@@ -1,7 +1,8 @@
 """Merges stock: posts a system's new count to the record's ledger, and publishes the level.
 
 Unlike the rest of the stage it writes to the store at once, since it needs the level that results.  A repeat of such a
-write changes nothing.
+write changes nothing.  Only the first count of a ledger waits for the commit, or a new record would show with nothing
+but its stock.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.doubted_counts import DoubtedCounts
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.records.departures import present_key
-from crdtsync.hub.records.ledger_reads import LONG_AGO, is_counted, level_of
+from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at, is_counted, level_of
 from crdtsync.hub.records.merged import Winner, is_parking_key
-from crdtsync.hub.records.record import Record, Source
+from crdtsync.hub.records.record import FirstCount, Record, Source
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
 
@@ -56,8 +57,11 @@ class Ledgers:
         counts, doubted = self._doubted.split(record, name, counts)
         count = next((one for one in reversed(counts) if one.value is not None), None)
         self._note_posted_count(record, name, ledger, has_moved=level != previous)
-        if name not in merged.winners and level is not UNKNOWN and not ledger.exists:
-            stored.remove(name)  # a plain value: it is the opening count
+        is_plain = name not in merged.winners and level is not UNKNOWN and not ledger.exists
+        if name in record.first_counts:
+            level = record.first_counts[name].level
+        elif is_plain:  # it is the opening count
+            stored.remove(name)
             merged.values.pop(name, None)
             if count is None and type(level) is int:
                 count = _undated(STORE, STORE, level)
@@ -67,9 +71,12 @@ class Ledgers:
         if count is not None and (name not in merged.winners or count.time > merged.time_of(name) + TICK):
             source = _source_of_count(record, name, count)
             count = count._replace(time=count.time if count.time > INITIAL else time.time())
-            ledger.count(count.value, at=count.time)
+            if is_plain:  # the map has just lost the value
+                ledger.count(count.value, at=count.time)
+            else:
+                post_count(work, record, name, count.value, count.time)
             set_winner(record, name, count)
-            uncounted, level = level, ledger.value
+            uncounted, level = level, level_of(work, record, name)
             if type(uncounted) is int:
                 moves.append((source, Movement(name, level - uncounted, count.time, is_count=True)))
         if name not in merged.winners or type(level) is not int:
@@ -99,7 +106,7 @@ class Ledgers:
             count = count if part in self._uncounted else None
         if count is None:
             return None
-        work.state.bucket.map(record.name).ledger(part).count(count.value, at=(now := time.time()))
+        post_count(work, record, part, count.value, now := time.time())
         record.merged.winners[part] = Winner(count.system, now)
         return part
 
@@ -115,7 +122,7 @@ class Ledgers:
             record.cause.resolved.append(name)
         if (previous := self._last_level(record, name)) is not None:
             record.cause.levels[name] = previous
-        work.state.bucket.map(record.name).ledger(name).count(level, at=at)
+        post_count(work, record, name, level, at)
         record.merged.winners[name] = Winner(RESOLUTION, at)
 
     def forward(self, work: Work, record: Record, name: str) -> None:
@@ -139,20 +146,19 @@ class Ledgers:
         cause = record.cause
         if previous is None or type(level) is not int or (level == previous and not cause.movements):
             return []
-        counted = work.state.bucket.map(record.name).ledger(name).counted_at
-        counted_at = counted.timestamp() if counted else 0
+        counted = counted_at(work, record, [name])
         posted = [
-            (one.source, Movement(name, one.amount, counted_at, reverses=one.reverses))
+            (one.source, Movement(name, one.amount, counted, reverses=one.reverses))
             for one in cause.movements
-            if one.field == name and one.at > counted_at
+            if one.field == name and one.at > counted
         ]
         rest = level - previous - sum(movement.amount for _, movement in posted)
         if name in cause.resolved:
-            return [*posted, (cause.source, Movement(name, rest, counted_at, is_count=True))]
+            return [*posted, (cause.source, Movement(name, rest, counted, is_count=True))]
         if name in cause.counts:
-            return [(cause.counts[name], Movement(name, rest, counted_at, is_count=True)), *posted]
-        is_count = counted_at > max(record.merged.time, record.merged.time_of(name)) + 2 * TICK
-        return [(Source(STORE, cause.stored_at), Movement(name, rest, counted_at, is_count)), *posted]
+            return [(cause.counts[name], Movement(name, rest, counted, is_count=True)), *posted]
+        is_count = counted > max(record.merged.time, record.merged.time_of(name)) + 2 * TICK
+        return [(Source(STORE, cause.stored_at), Movement(name, rest, counted, is_count)), *posted]
 
     def _level_changes(self, name: str, level: int, moves: list[tuple[Source, Movement]]) -> list[LevelChange]:
         changes = []
@@ -184,6 +190,16 @@ class Ledgers:
             self._conflicts.open(record, name, spec, "negative", [_undated("ledger", "", level)])
         else:
             self._conflicts.close(record, name, "lapsed", level, reason="The level has recovered.")
+
+
+def post_count(work: Work, record: Record, name: str, level: int, at: float) -> None:
+    """`level_of` has the result."""
+    ledger = work.state.bucket.map(record.name).ledger(name)
+    if ledger.exists:
+        record.first_counts.pop(name, None)
+        ledger.count(level, at=at)
+    else:
+        record.first_counts[name] = FirstCount(level, at)
 
 
 def add_entries(ledger: Ledger, entries: list[dict[str, Any]]) -> None:

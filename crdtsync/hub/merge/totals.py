@@ -6,7 +6,7 @@ from typing import Any
 
 from crdtsync.hub.links.edit import INITIAL, NEVER, UNKNOWN
 from crdtsync.hub.merge.candidates import Editor, candidates_of
-from crdtsync.hub.merge.ledgers import Ledgers, LevelChange, add_entries
+from crdtsync.hub.merge.ledgers import Ledgers, LevelChange, add_entries, post_count
 from crdtsync.hub.records.ledger_reads import LONG_AGO, NOBODY, is_counted, level_of
 from crdtsync.hub.records.merged import Winner
 from crdtsync.hub.records.record import Record
@@ -35,7 +35,7 @@ class Total:
             self._merge_parts(work, record, editors, stored, [opened])
         for part in self._parts:
             if part not in merged.winners:
-                work.state.bucket.map(record.name).ledger(part).count(0, at=LONG_AGO)
+                post_count(work, record, part, 0, LONG_AGO)
                 merged.winners[part], merged.values[part] = Winner(NOBODY, NEVER), level_of(work, record, part)
         self._ledgers.publish(record, name, sum(merged.values[part] for part in self._parts))
         self._note_source(record, changes)

@@ -1,8 +1,11 @@
-"""Reads a record's ledgers as they are in the store now, which can be ahead of its merged state."""
+"""Reads a record's ledgers as they are in the store now, which can be ahead of its merged state.
+
+A first count that waits for the commit is included.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -12,13 +15,16 @@ NOBODY = ""  # in place of the system that has counted a location which starts f
 
 
 def level_of(work: Work, record: Record, name: str) -> int:
+    if name in record.first_counts:
+        return record.first_counts[name].level
     return work.state.bucket.map(record.name).ledger(name).value
 
 
-def counted_at(work: Work, record: Record, names: Iterable[str]) -> float:
+def counted_at(work: Work, record: Record, names: Collection[str]) -> float:
     """The time of the latest count in any of these ledgers, or 0."""
     stored = work.state.bucket.map(record.name)
-    return max((at.timestamp() for name in names if (at := stored.ledger(name).counted_at)), default=0)
+    times = [at.timestamp() for name in names if (at := stored.ledger(name).counted_at)]
+    return max(times + [first.at for name, first in record.first_counts.items() if name in names], default=0)
 
 
 def level_at_count(work: Work, record: Record, names: Sequence[str]) -> int:

@@ -41,6 +41,13 @@ class PostedMovement(Struct, gc=False):
     reverses: str = ""  # the id of the change that it undoes
 
 
+class FirstCount(Struct, gc=False):
+    """The count that starts a ledger.  It is written with the record's other fields, so no reader sees it alone."""
+
+    level: int
+    at: float
+
+
 class Cause(Struct):
     """What led to a merge."""
 
@@ -85,6 +92,7 @@ class Record(Struct):
     delete: bool = False  # its map
     is_renamed: bool = False  # it has come to its key, or has left it
     ledgers: dict[str, list[dict[str, Any]]] = {}  # by field, `Ledger.entries` that it brings from another key
+    first_counts: dict[str, FirstCount] = {}  # by field
     rows: dict[str, Any] = {}  # other rows that change with it, such as conflicts; None deletes a row
 
     @property
