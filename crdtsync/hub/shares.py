@@ -1,12 +1,33 @@
-"""Which partition has a record.  Stored records depend on the answer, so it never changes."""
+"""Which partition has a record.  Stored records depend on the answer, so it never changes.
+
+Databases compute it too, so that each partition can ask for only its rows (`connectors/share_filter.py`).  SQL cannot
+find a key's plain form.  So the formula ignores all that `plain_form` changes in a *regular* key, which is one without
+a match of `IRREGULAR`:
+
+1. Take the key in lower case, without `PUNCTUATION`.
+2. If only digits are left, the hash is the number that the last 18 make, times `MULTIPLIER`, modulo `PRIME`.
+3. Otherwise remove zeros and full stops too.  The hash is the first 7 hexadecimal digits of the SHA-256 of the rest.
+"""
 
 from __future__ import annotations
 
+import re
+from hashlib import sha256
 from typing import NamedTuple
 
-from xxhash import xxh3_64_intdigest
-
 from crdtsync.hub.spelling import plain_form
+
+# Anything but printable ASCII, an escape, a time stamp, or what may be a whole number with a decimal point.  Python,
+# PostgreSQL, MySQL and MariaDB read the pattern alike.
+IRREGULAR = "[^ -~]|[%&]|-[0-9][0-9][ Tt]+[0-9][0-9]:|[.]0*[ ]*$"
+PUNCTUATION = "-+{} "
+FILLERS = "0."
+NUMBER_DIGITS = 18  # which fit into a BIGINT
+PRIME, MULTIPLIER = 2**31 - 1, 1_583_458_089  # so does their product
+DIGEST_DIGITS = 7
+
+is_irregular = re.compile(IRREGULAR).search
+_PUNCTUATION, _FILLERS = PUNCTUATION.encode(), FILLERS.encode()
 
 
 def partition_of(key: str, partitions: int) -> int:
@@ -14,8 +35,14 @@ def partition_of(key: str, partitions: int) -> int:
 
     All spellings of a key have the same one, since a system may answer the key 007 with 7.
     """
-    is_plain = key.isascii() and key.isdigit() and key[0] != "0"
-    return xxh3_64_intdigest((key if is_plain else plain_form(key)).encode(errors="replace")) % partitions
+    if key.isascii() and key.isdigit():
+        return int(key[-NUMBER_DIGITS:]) * MULTIPLIER % PRIME % partitions
+    bare = (
+        (plain_form(key) if is_irregular(key) else key).encode(errors="replace").lower().translate(None, _PUNCTUATION)
+    )
+    if bare.isdigit():
+        return int(bare[-NUMBER_DIGITS:]) * MULTIPLIER % PRIME % partitions
+    return int(sha256(bare.translate(None, _FILLERS)).hexdigest()[:DIGEST_DIGITS], 16) % partitions
 
 
 class Share(NamedTuple):

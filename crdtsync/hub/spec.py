@@ -9,6 +9,7 @@ from typing import Annotated, Any, ClassVar, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from crdtsync.hub.shares import Share
 from crdtsync.hub.units import Seconds
 
 STORE = "store"  # the system that stands for writes made through the ordinary API
@@ -212,6 +213,7 @@ class Flow(Table):
     document: str = "id"  # with `each`: identifies a document that no flow reads whole
     lines: str = ""  # of a shop's shipments: the entity whose records are their lines
     atomic: bool = True  # of an entity with partitions: they write a source's transaction to a database together
+    own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
 
     @property
     def inbound(self) -> bool:

@@ -34,7 +34,8 @@ Keys = tuple[str | int, ...]
 VARIABLE = re.compile(r"\$(\$?)\{(\w+)(?::-([^}]*))?\}")
 SECRET_KEY = re.compile(r"secret|password|token|key|authorization", re.IGNORECASE)
 PASSWORD = re.compile(r"://[^/:@\s]*:([^@\s]+)@|password\s*=\s*(?:'([^']+)'|([^\s&]+))")
-FILLED_IN = ("settings", "options", "fields", "foreign_keys")  # attributes of a system or a flow that are no keys
+# Attributes of a system or a flow that are no keys.
+FILLED_IN = ("settings", "options", "fields", "foreign_keys", "own_keys")
 SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
 
 

@@ -70,9 +70,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             and connector.renames_in_place(writer),
             offers=_offers(config, flow, fields[flow.entity]),
             counted_by_rows=_counted_by_rows(config, flow.entity),
-            share=None
-            if config.partition is None
-            else Share(config.partition, config.entities[flow.entity].partitions),
+            share=flow.own_keys,
         )
     return routes
 

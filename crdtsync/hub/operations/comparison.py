@@ -194,7 +194,7 @@ class Comparison:
             yield events
             self._on_step(True)
         gone = {key: each for key, each in vanished.items() if not can_fetch or each.ref is None}
-        for page in self.listing.pages() if gone else ():
+        for page in self.listing.second_look() if gone else ():
             for key in page.keys:
                 gone.pop(key, None)
             self._on_step(True)

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import xxhash
+from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.connector import Connector, Event
@@ -21,6 +22,7 @@ from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.partitions.keys import own_events
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.state import State
 
 JOINED_MAX = 500  # neighbouring ranges with no more records than this become one
@@ -88,11 +90,16 @@ class Listing:
                 return
             except NotImplementedError:
                 self._ranges.clear()
-        yield from self._by_scan()
+        yield from self._by_scan(self._side.flow)
 
-    def _by_scan(self) -> Iterator[Listed]:
+    def second_look(self) -> Iterator[Listed]:
+        """Like `pages`.  A partition picks its records from all, so that no deletion rests on a system's filter."""
+        flow = self._side.flow
+        return self.pages() if flow.own_keys is None else self._by_scan(replace(flow, own_keys=None))
+
+    def _by_scan(self, flow: Flow) -> Iterator[Listed]:
         asked = time.time()  # a scan may read all its pages from one snapshot
-        for page in self._connector.scan(self._side.flow, None):
+        for page in self._connector.scan(flow, None):
             check_page(page, "scan")
             self.total = self.total if page.total is None else page.total
             yield self._keyed(page.events, asked)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.shares import partition_of
+from crdtsync.hub.shares import Share, partition_of
 from crdtsync.hub.spec import Flow, HubConfig
 
 
@@ -51,7 +51,11 @@ def part_of(config: HubConfig, number: int) -> HubConfig:
     entities = {
         name: each for name, each in config.entities.items() if each.is_partitioned and number < each.partitions
     }
-    flows = [_share_of(flow, entities[flow.entity].partitions) for flow in config.flows if flow.entity in entities]
+    flows = [
+        _share_of(flow, Share(number, entities[flow.entity].partitions))
+        for flow in config.flows
+        if flow.entity in entities
+    ]
     used = {flow.system for flow in flows}
     settings = replace(
         config.hub,
@@ -77,13 +81,14 @@ def part_in(config: HubConfig, bucket: str) -> HubConfig:
     return main_part(config)
 
 
-def _share_of(flow: Flow, partitions: int) -> Flow:
+def _share_of(flow: Flow, share: Share) -> Flow:
     """A flow's limits are for all partitions together."""
     return replace(
         flow,
-        rate=flow.rate / partitions,
-        deletes_max=flow.deletes_max // partitions,
-        explicit_deletes_max=math.ceil(flow.explicit_deletes_max / partitions),
+        own_keys=share,
+        rate=flow.rate / share.partitions,
+        deletes_max=flow.deletes_max // share.partitions,
+        explicit_deletes_max=math.ceil(flow.explicit_deletes_max / share.partitions),
     )
 
 

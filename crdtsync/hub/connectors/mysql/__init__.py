@@ -14,6 +14,7 @@
 | `lineage`                                          | tells a restart from a purged log, a failover or a restore |
 | `watch`, `replication`                             | the tables that are followed; the stream                   |
 | `snapshot`, `epoch`                                | scans and checksums; when a target may have lost rows      |
+| `shares`                                           | selects the rows of one partition of the hub               |
 | `writer`, `renames`, `history`, `refusals`         | writes                                                     |
 | `marks`                                            | tells the stream which writes are the hub's                |
 | `fence`                                            | keeps out a node that has lost its role                    |

@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.mysql import horizon, values
 from crdtsync.hub.connectors.mysql.database import Database, error_number, quote, quoted
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
+from crdtsync.hub.connectors.mysql.shares import share_filter
 from crdtsync.hub.connectors.mysql.tables import Column, Relation, condition
 from crdtsync.hub.spec import Flow
 
@@ -40,7 +41,8 @@ class Snapshot:
         options, columns = flow.options, source.table.columns
         history = options.mode == "history"
         sql.require_columns(flow, columns, filter(None, [options.order_column, history and options.current_column]))
-        self._filter = quote(options.current_column) if history else "TRUE"
+        self._share = share_filter(flow, source.table)
+        self._filter = f"{quote(options.current_column) if history else 'TRUE'} AND {self._share.sql}"
         order = sql.key_columns(flow) if history else paging_key(source.table)
         self._is_resumable = bool(order)
         if first := options.order_column:
@@ -143,7 +145,7 @@ class Snapshot:
 
     def _events(self, rows: list[Raw], version: int) -> list[Event]:
         source = self._source
-        events = [source.event(source.format.parse(row), version) for row in rows]
+        events = self._share.confirm([source.event(source.format.parse(row), version) for row in rows])
         for event in events if source.outbox else ():
             event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
         return events

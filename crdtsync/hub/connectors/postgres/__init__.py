@@ -22,6 +22,7 @@
 | `horizon`     | the version of rows that are read while the stream runs   |
 | `visibility`  | finds rows that the role cannot see                       |
 | `snapshot`    | scans a table, or compares a range of it by checksum      |
+| `shares`      | selects the rows of one partition of the hub              |
 | `epoch`       | tells when a target may have lost rows                    |
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |

@@ -14,6 +14,7 @@ from crdtsync.hub.connectors.postgres import paging
 from crdtsync.hub.connectors.postgres.database import Database, tree_sql
 from crdtsync.hub.connectors.postgres.horizon import Horizon
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
+from crdtsync.hub.connectors.postgres.shares import share_filter
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.spec import Flow
@@ -41,7 +42,9 @@ class Snapshot:
         history = options.mode == "history"
         self._source, self._names = Source(flow.resource, table, flows), list(table.columns)
         self._horizon = Horizon(db, table)
-        self._rows = f"{table.rows} t WHERE {f't.{quote(options.current_column)}' if history else 'true'}"
+        self._share = share_filter(flow, table)
+        is_current = f"t.{quote(options.current_column)}" if history else "true"
+        self._rows = f"{table.rows} t WHERE {is_current} AND {self._share.sql}"
         self._order = sql.key_columns(flow) if history else next((index.columns for index in table.row_keys), [])
         self._resumable = bool(self._order)
         if first := options.order_column:
@@ -145,7 +148,7 @@ class Snapshot:
 
     def _events(self, rows: list[Any]) -> list[Event]:
         version = 0 if self._offset is None else version_at(self._horizon.safe, self._offset)
-        found = self._source.read(rows, version)
+        found = self._share.confirm(self._source.read(rows, version))
         for event in found if self._source.outbox else ():
             event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
         return found

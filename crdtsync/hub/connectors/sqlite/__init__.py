@@ -11,6 +11,7 @@
 | `installation.py` | renews the triggers after a migration, and notes what they missed   |
 | `follower.py`     | the stream                                                          |
 | `scanning.py`     | scans, and checksums of ranges                                      |
+| `shares.py`       | selects the rows of one partition of the hub                        |
 | `writer.py`       | upserts                                                             |
 | `renames.py`      | changes keys in place                                               |
 | `ids.py`          | local ids, and the ids that SQLite hands out again                  |

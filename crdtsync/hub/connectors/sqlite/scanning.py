@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Row
 from crdtsync.hub.connectors.sqlite.layout import layout_of
+from crdtsync.hub.connectors.sqlite.shares import share_condition
 from crdtsync.hub.spec import Flow
 
 Order = Mapping[str, str]  # columns, each with its collation or an empty string
@@ -29,6 +30,7 @@ class Scanner:
         self._db, self._flow, self._version = changes.db, flow, changes.latest()
         self._layout = layout_of(self._db, flow.resource)
         sql.require_columns(flow, self._layout.columns)
+        self._share = share_condition(self._db, flow, self._layout)
 
     def count(self) -> int:
         return int(self._db.one(f"SELECT count(*) FROM {quote(self._flow.resource)}"))
@@ -60,7 +62,8 @@ class Scanner:
         leading = ", ".join(f"{quote(name)}, typeof({quote(name)}) = 'text'" for name in order)
         query = (
             f"SELECT {leading}, {quoted(self._layout.columns)} FROM {quote(self._flow.resource)} "
-            f"WHERE {' AND '.join(conditions)} ORDER BY {_collated([quote(name) for name in order], order)}"
+            f"WHERE {' AND '.join([*conditions, self._share])} "
+            f"ORDER BY {_collated([quote(name) for name in order], order)}"
         )
         return self._db.page(query, parameters)
 
