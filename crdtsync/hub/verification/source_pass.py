@@ -133,9 +133,12 @@ class SourcePass(Pass):
     def _take(self, missed: list[Mismatch]) -> None:
         """Merge the rows as edits, unless a restore has reverted them."""
         self._timing.go_on()
-        versions = {each.key: each.link.version for each in missed}  # one that has had an event since is left alone
-        missed = self._compare_again(missed)
-        missed = [each for each in missed if each.link.version == versions[each.key] or _has_unheard_field(each)]
+        with self._job.pipeline.slow_reads.reading(self._flow.system):
+            states = {each.key: _state_of(each) for each in missed}  # one that has had another since is left alone
+            missed = self._compare_again(missed)
+            self._merge([each for each in missed if _state_of(each) == states[each.key] or _has_unheard_field(each)])
+
+    def _merge(self, missed: list[Mismatch]) -> None:
         self.repairs.take([each.event for each in missed if each.event and not each.differences])  # echoes were lost
         missed = [each for each in missed if each.differences]
         if self._questions.is_restore and self._questions.answer != "follow":
@@ -222,7 +225,15 @@ def _may_be_reverted(mismatch: Mismatch) -> bool:
 def _has_later_state(mismatch: Mismatch, asked: float) -> bool:
     """Whether the hub has heard of a later state of the record since the system was read."""
     link = mismatch.link
+    if link.history is not None and link.synced >= asked:  # a write whose response has no version leaves the link's
+        return True
     return bool(link.version > _version_of(mismatch) and link.synced + WRITE_DATING_SLACK >= asked)
+
+
+def _state_of(mismatch: Mismatch) -> tuple[Version, float]:
+    """It changes with each event, and with each write to a system without an exact log."""
+    link = mismatch.link
+    return link.version, 0 if link.history is None else link.synced
 
 
 def _has_unheard_field(mismatch: Mismatch) -> bool:

@@ -4,6 +4,7 @@ import itertools
 import json
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlsplit
 
@@ -17,6 +18,8 @@ from crdtsync.hub import state
 from crdtsync.hub.connector import Request, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.hub.links.link import Link
+from crdtsync.hub.operations.status import status
+from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.verification import budget
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from tests.hub.connectors.messaging import (
@@ -32,6 +35,7 @@ from tests.hub.connectors.messaging import (
     write,
 )
 from tests.hub.contract import ENTITY, SECONDS, cut, items
+from tests.hub.helpers import ready
 from tests.hub.servers import sample
 from tests.hub.servers.relay import Relay
 from tests.system.integration.waiting import until
@@ -513,6 +517,34 @@ class TestBothWaysThroughTheHub(TwoWayContract):
         assert (two_way.read(), len(harness.probe.writes)) == (expected, 1)
         two_way.put("A", "Kettle", 1)
         harness.wait_for(harness.items, {"A": ("Kettle", 1)}, "A return to the old value was not taken for an edit.")
+
+
+def test_a_verification_that_a_deletion_has_overtaken_does_not_undo_it(hub, api):
+    """The API has no mark for deleted records, so no poll shows that the listing is out of date."""
+    system, is_listed, is_confirmed = WritableApi(api), threading.Event(), threading.Event()
+    system.put("A", "Kettle", 1)
+    system.delete = system.records.pop
+    running = ready(hub(ENTITY + system.toml + "\nverify_every = 0\n"))
+    node = running.node
+
+    def answer_slowly(request):
+        response = system.answer(request)
+        if request.method == "GET" and "since" not in request.query:
+            is_listed.set()
+            is_confirmed.wait(SECONDS)
+        return response
+
+    api.answer = answer_slowly
+    until(lambda: status(running.pipeline.state)["flows"][0]["verification"], SECONDS)
+    with ThreadPoolExecutor() as pool:
+        verified = pool.submit(verify, running.pipeline.state, wait=SECONDS)
+        assert is_listed.wait(SECONDS)
+        node.delete("item:A")
+        until(lambda: not link_of(node, "A").exists, SECONDS)
+        is_confirmed.set()
+        (report,) = verified.result()
+    assert (items(node), system.read()) == ({}, {})
+    assert (report["done"], report["repaired"], report["drift"]) == (True, 0, 0)
 
 
 def link_of(node, key):
