@@ -119,6 +119,7 @@ class Pipeline:
         self.unfollowed: set[str] = set()  # entities whose writes through the API the merger has yet to catch up with
         self.links_merged_until: dict[str, float] = {}  # by entity, the monotonic time up to which edits are merged
         self.derived_until: dict[str, float] = {}  # by derived entity, the monotonic time up to which it is current
+        self.parcels_until: dict[str, float] = {}  # in a partition, by system, its stream's `read_until`
         self.budget = Budget()  # for all verification on this node
         self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
         self.behind: set[str] = set()  # critical flows that have a backlog and are working it off

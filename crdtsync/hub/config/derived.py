@@ -24,6 +24,13 @@ def definition_of(entity: Entity) -> Definition:
     return Definition(entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key)
 
 
+def partitioned_sources(file: HubConfig, name: str) -> list[str]:
+    """The entities with partitions that an entity's query reads, if it has one."""
+    entity = file.entities[name]
+    tables = definition_of(entity).columns if entity.sql else ()
+    return [table for table in tables if file.entities[table].is_partitioned]
+
+
 def fingerprint(entity: Entity) -> str:
     """It changes with the query or its key."""
     return state.digest(entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from crdtsync.errors import QueryError
-from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.connector import Connector, Problem
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 
@@ -53,16 +51,7 @@ def _ties(config: HubConfig, entity: Entity) -> Iterator[str]:
             yield f"it refers to {min(referred)}"
         elif entity.name in referred:
             yield f"{other.name} refers to it"
-        if entity.name in _sources(other):
-            yield f"the query of {other.name} reads it"
     yield from (f"it is the `lines` of {flow.name}" for flow in config.flows if flow.lines == entity.name)
-
-
-def _sources(entity: Entity) -> set[str]:
-    try:
-        return {use.table for use in definition_of(entity).uses} if entity.sql and entity.key else set()
-    except QueryError:  # which is reported as the query's mistake
-        return set()
 
 
 def unfit_flows(config: HubConfig, connector: Connector) -> Iterator[Problem]:

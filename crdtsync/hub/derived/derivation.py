@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import itertools
 import logging
+import time
 from collections.abc import Callable
 
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.derived import records
-from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, Source
+from crdtsync.hub.derived.partitioned import PartitionedSources
+from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, Records, Source
+from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.query.views.view import Step, View
 
@@ -18,12 +21,23 @@ PROBLEMS_LOGGED = 100  # the status counts the others
 
 
 class Derivation:
-    """For one thread.  `is_stopping` is also asked while SQLite takes long.  The methods raise LogLost."""
+    """For one thread.  `is_stopping` is also asked while SQLite takes long.
 
-    def __init__(self, pipeline: Pipeline, entity: str, is_stopping: Callable[[], bool]) -> None:
+    The methods raise LogLost, and PartitionUnavailable, after which it can go on.
+    """
+
+    def __init__(
+        self, pipeline: Pipeline, exchange: Exchange | None, entity: str, is_stopping: Callable[[], bool]
+    ) -> None:
         definition = definition_of(pipeline.config.entities[entity])
         self.pipeline, self.entity, self._is_stopping = pipeline, entity, is_stopping
-        self.sources = [Source(pipeline.state, table, names) for table, names in definition.columns.items()]
+        whole = {table: names for table, names in definition.columns.items() if table in pipeline.config.entities}
+        self.sources = [Source(pipeline.state, table, names) for table, names in whole.items()]
+        self.partitioned: PartitionedSources | None = None
+        if exchange is not None and len(whole) < len(definition.columns):
+            self.partitioned = PartitionedSources(pipeline, exchange, entity, definition, self._apply)
+        self._is_at_cut = False  # the copy is as it was when all partitions had the same whole transactions
+        self.read_at = 0.0  # the monotonic time up to which `catch_up` has taken the changes
         self.own = Source(pipeline.state, entity)
         self.problems: dict[str, str] = {}  # by partition, why it is not computed
         self.view = View(definition, is_stopping)
@@ -32,7 +46,7 @@ class Derivation:
         self.view.close()
 
     def load(self) -> None:
-        """Copy the sources, and make every record due."""
+        """Copy the sources without partitions, and make every record due."""
         for source in (*self.sources, self.own):
             for page in source.listing():
                 if self._is_stopping():
@@ -40,33 +54,61 @@ class Derivation:
                 if source is self.own:
                     self.view.adopt(page)
                 else:
-                    self.view.apply(source.entity, page)
+                    self._apply(source.entity, page)
 
     def catch_up(self) -> bool:
         """Take in all changes so far.  Returns whether they end with whole transactions, so that it may compute."""
+        partitioned = self.partitioned
+        if partitioned is not None and partitioned.rest_seconds() and self._is_at_cut and self.view.has_due():
+            return True  # it goes on from the last cut
+        self.read_at = time.monotonic()
         while not self._is_stopping():
             for source in self.sources:
                 if keys := source.changed_keys(RECORDS_AT_ONCE):
-                    self.view.apply(source.entity, source.read(keys))
-            if not any(source.is_behind for source in self.sources):
-                return self._take_last_changes()
+                    self._apply(source.entity, source.read(keys))
+            is_behind = partitioned is not None and partitioned.take_some()
+            if not (is_behind or any(source.is_behind for source in self.sources)):
+                return self._take_last_changes() if partitioned is None else self._reach_cut(partitioned)
         return False
 
+    def _reach_cut(self, partitioned: PartitionedSources) -> bool:
+        """The streams are held only if the copy has changed since the last cut."""
+        if not self._is_at_cut:
+            with partitioned.at_cut(self._is_stopping) as is_cut:
+                changes, is_whole = self._last_changes()
+            for entity, changed in changes.items():
+                self._apply(entity, changed)
+            self._is_at_cut = is_cut and is_whole
+        self._adopt_foreign_records()
+        return self._is_at_cut
+
     def _take_last_changes(self) -> bool:
+        changes, is_whole = self._last_changes()
+        for entity, changed in changes.items():
+            self._apply(entity, changed)
+        self._adopt_foreign_records()
+        return is_whole
+
+    def _last_changes(self) -> tuple[dict[str, Records], bool]:
+        """By entity, of the sources without partitions.  Also whether they end with whole transactions."""
         with self.pipeline.lock:  # so that it sees no half of a unit of work
             changes = {source.entity: source.read(source.changed_keys()) for source in self.sources}
-            is_whole = not self.pipeline.boundaries.open_spans(changes)
-        for entity, changed in changes.items():
-            if changed:
-                self.view.apply(entity, changed)
-        self.view.adopt(self.own.changed_keys(only_foreign=True))  # by a node that merged during a partition
-        return is_whole
+            return changes, not self.pipeline.boundaries.open_spans(changes)
+
+    def _adopt_foreign_records(self) -> None:
+        """Those that a node has written which merged while the network was split."""
+        self.view.adopt(self.own.changed_keys(only_foreign=True))
+
+    def _apply(self, entity: str, changed: Records) -> int:
+        differing = self.view.apply(entity, changed) if changed else 0
+        self._is_at_cut &= not differing
+        return differing
 
     def read_again(self, source: Source, keys: list[str]) -> int:
         """Returns in how many of these records the copy had missed a change."""
         with self.pipeline.lock:
             self._take_last_changes()
-            return self.view.apply(source.entity, source.read(keys))
+            return self._apply(source.entity, source.read(keys))
 
     def write(self, step: Step, *, check_maps: bool = False) -> int:
         """Returns how many records differed."""
@@ -91,7 +133,8 @@ class Derivation:
 
     def unknown_fields(self) -> list[str]:
         """A sentence for each field that the query reads, and that is probably misspelled."""
-        entities, columns = self.pipeline.config.entities, self.view.definition.columns
+        config, columns = self.pipeline.config, self.view.definition.columns
+        entities = (config.file or config).entities
         return [
             f"No record of {table} has the field {name!r}. Correct the name, or put it in double quotes."
             for table, name in sorted(self.view.unseen)

@@ -3,51 +3,80 @@
 from __future__ import annotations
 
 import time
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 
 from crdtsync.errors import QueryError
 from crdtsync.hub import state
 from crdtsync.hub.config.derived import fingerprint
 from crdtsync.hub.derived.derivation import Derivation
+from crdtsync.hub.derived.feeds import PartitionUnavailable
 from crdtsync.hub.derived.sources import LogLost
 from crdtsync.hub.derived.verification import Verification
 from crdtsync.hub.derived.waiting import wait_for_sources
+from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.worker import WAKE, Worker
 
 BEHIND_SECONDS = 5  # with work left all the time, after which the status says so
 LINGER = 0.005  # s for which changes gather after the thread has been idle
+POLL = 0.1  # s between two looks at the partitions
 
 
-def derive(pipeline: Pipeline, entity: str, worker: Worker) -> None:
-    """The job of a `Worker`.  It returns if it has to start again."""
+def derive(pipeline: Pipeline, exchange: Exchange | None, entity: str, worker: Worker) -> None:
+    """The job of a `Worker`.  It returns if it has to start again.  A file with partitions has an `exchange`."""
     with suppress(LogLost):
-        Deriver(pipeline, entity, worker).run()
+        Deriver(pipeline, exchange, entity, worker).run()
 
 
 class Deriver:
-    def __init__(self, pipeline: Pipeline, entity: str, worker: Worker) -> None:
-        self._pipeline, self._entity, self._worker = pipeline, entity, worker
+    def __init__(self, pipeline: Pipeline, exchange: Exchange | None, entity: str, worker: Worker) -> None:
+        self._pipeline, self._exchange, self._entity, self._worker = pipeline, exchange, entity, worker
         self._verification = Verification(pipeline.state, pipeline.config.entities[entity], pipeline.budget)
         self._current_at = 0.0  # when it last had nothing to do
         self._is_whole = True  # no source is in the middle of a transaction
         self._doubts: list[str] = []  # about the records, for the status
+        self._awaited = ""  # the partition that cannot be followed, and why
 
     def run(self) -> None:
         pipeline, worker = self._pipeline, self._worker
         wait_for_sources(pipeline, self._entity, worker)
         with (
-            closing(Derivation(pipeline, self._entity, self._report)) as derivation,
+            closing(Derivation(pipeline, self._exchange, self._entity, self._report)) as derivation,
             pipeline.state.bucket.watch(state.SEGMENTS, values=False) as appends,
         ):
             self._report()
-            derivation.load()
+            self._load(derivation)
             if worker.stopping:
                 return
             self._accept_query(derivation)
             while not worker.stopping:
-                if not self._turn(derivation) and appends.next(timeout=WAKE) is not None:
-                    worker.sleep(LINGER)
+                with self._following():
+                    if self._turn(derivation):
+                        continue
+                    if derivation.partitioned is not None:  # their changes wake nobody here
+                        worker.sleep(max(derivation.partitioned.rest_seconds(), POLL))
+                    elif appends.next(timeout=WAKE) is not None:
+                        worker.sleep(LINGER)
+
+    def _load(self, derivation: Derivation) -> None:
+        derivation.load()
+        while derivation.partitioned is not None and not self._worker.stopping:
+            with self._following():
+                derivation.partitioned.load(self._report)
+                return
+
+    @contextmanager
+    def _following(self) -> Iterator[None]:
+        """A partition that cannot be followed ends the block.  The copy and the records stay as they are."""
+        try:
+            yield
+        except PartitionUnavailable as error:
+            self._awaited = self._worker.message_for(error)
+            self._report()
+            self._worker.sleep(WAKE)
+        else:
+            self._awaited = ""
 
     def _accept_query(self, derivation: Derivation) -> None:
         """Raises QueryError for a new one that is probably misspelled.  It could delete or reorder everything."""
@@ -61,14 +90,14 @@ class Deriver:
 
     def _turn(self, derivation: Derivation) -> bool:
         """Take in the changes, and compute or verify some records.  Returns whether to go on at once."""
-        began, is_busy = time.monotonic(), False
+        is_busy = False
         self._is_whole = derivation.catch_up()
         if self._is_whole:
             if (step := derivation.view.step()) is not None:
                 derivation.write(step)
             is_busy = derivation.view.has_due()
             if not is_busy:
-                self._current_at = self._pipeline.derived_until[self._entity] = began
+                self._current_at = self._pipeline.derived_until[self._entity] = derivation.read_at
                 is_busy = self._verification.advance(derivation)
         self._doubts = [f"{self._entity} may be wrong. {text}" for text in derivation.unknown_fields()]
         self._doubts += derivation.uncomputed()
@@ -80,7 +109,9 @@ class Deriver:
         """Bring the status up to date.  Returns whether to stop."""
         entity, seconds, warnings = self._entity, time.monotonic() - self._current_at, list(self._doubts)
         cause = "" if self._is_whole else " It waits for the end of a transaction in a source."
-        if not self._current_at:
+        if self._awaited:
+            warnings.append(f"{entity} is not kept current, since it waits for {self._awaited}")
+        elif not self._current_at:
             warnings.append(f"{entity} is being computed, and its records may be out of date.{cause}")
         elif seconds > BEHIND_SECONDS:
             warnings.append(f"{entity} has been behind its sources for {seconds:,.0f} s.{cause}")

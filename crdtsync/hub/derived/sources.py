@@ -18,10 +18,11 @@ from crdtsync.hub.state import State
 RECORDS_AT_ONCE = 1000
 
 Records = dict[str, dict[str, Any] | None]  # by key; None if it does not exist
+Position = dict[str, int]  # in an entity's change log: by segment, the number of the next change
 
 
 class LogLost(Exception):
-    """Retention has removed changes that were not read yet."""
+    """Retention has removed changes that were not read yet, or a partition no longer has those that were."""
 
 
 def keys_under(store: State, prefix: str) -> Iterator[list[str]]:
@@ -34,11 +35,15 @@ def keys_under(store: State, prefix: str) -> Iterator[list[str]]:
 class Source:
     """It takes its place in the log before anything is listed, so what changes during a listing is read again."""
 
-    def __init__(self, store: State, entity: str, columns: Iterable[str] = ()) -> None:
-        """`columns` are the fields to read.  Their case does not matter."""
+    def __init__(
+        self, store: State, entity: str, columns: Iterable[str] = (), position: Position | None = None
+    ) -> None:
+        """`columns` are the fields to read.  Their case does not matter.  `position` is that of an earlier reader."""
         self.entity, self._store, self._columns = entity, store, {name.lower() for name in columns}
         self._log, self._prefix = ChangeLog(store), state.merged_prefix(entity)
-        self._next = {segment: end.count for segment, end in self._log.ends(entity).items()}
+        if position is None:
+            position = {segment: end.count for segment, end in self._log.ends(entity).items()}
+        self.position = dict(position)
         self.is_behind = False  # `changed_keys` has left some for the next call
 
     def listing(self) -> Iterator[Records]:
@@ -52,6 +57,11 @@ class Source:
         """Of all records, also the deleted ones, in pages."""
         return keys_under(self._store, self._prefix)
 
+    def page_after(self, key: str) -> Records:
+        """The next records in the order of their keys, also the deleted ones."""
+        names = itertools.islice(self._store.bucket.keys(self._prefix, self._prefix + key), RECORDS_AT_ONCE)
+        return self.read([name.removeprefix(self._prefix) for name in names])
+
     def read(self, keys: list[str]) -> Records:
         return self._records(dict(zip(keys, self._store.rows.packed(self._prefix, keys), strict=True)))
 
@@ -59,16 +69,18 @@ class Source:
         """Of `about` so many of the next changes, or of those that other nodes have made.  Raises LogLost."""
         keys: dict[str, None] = {}
         ends, self.is_behind = self._log.ends(self.entity), False
-        if self._next.keys() - ends.keys():  # it cannot be known whether the segment had grown before it went
+        if self.position.keys() - ends.keys():  # it cannot be known whether the segment had grown before it went
+            raise LogLost
+        if any(number > ends[segment].count for segment, number in self.position.items()):  # a successor was behind
             raise LogLost
         for segment, end in ends.items():
-            number = end.count if only_foreign and self._log.is_own(segment) else self._next.get(segment, 0)
+            number = end.count if only_foreign and self._log.is_own(segment) else self.position.get(segment, 0)
             while number < end.count and len(keys) < about:
                 if (page := self._log.page(self.entity, segment, number)) is None:
                     raise LogLost
                 keys |= dict.fromkeys(change.key for change in page.changed_records())
                 number += page.count
-            self._next[segment] = number
+            self.position[segment] = number
             self.is_behind |= number < end.count
         return list(keys)
 

@@ -9,12 +9,14 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from crdtsync.hub import state
 from crdtsync.hub.config.derived import fingerprint, verified_as
 from crdtsync.hub.derived.derivation import Derivation
+from crdtsync.hub.derived.feeds import PartitionUnavailable
 from crdtsync.hub.derived.sources import keys_under
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.spec import Entity
@@ -60,6 +62,14 @@ class Verification:
             for keys in source.key_pages():
                 repaired += derivation.read_again(source, keys)
                 yield
+        if (partitioned := derivation.partitioned) is not None:
+            for feed in partitioned.feeds:
+                last: str | None = ""
+                while last is not None:
+                    with suppress(PartitionUnavailable):  # the next turn reports it, and the pass goes on afterwards
+                        missed, last = partitioned.compare(feed, last)
+                        repaired += missed
+                    yield
         for prefix in (state.merged_prefix(derivation.entity), f"{derivation.entity}:"):
             for keys in keys_under(self._store, prefix):
                 view.adopt(keys, due=False)

@@ -6,7 +6,7 @@ A result from half of the stock would ask for reorders, and one from half of the
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 
 from crdtsync.hub import state
@@ -15,34 +15,35 @@ from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.worker import WAKE, Worker
 
+Condition = tuple[str, Callable[[], bool]]  # what is awaited, and whether it has come
+
 
 def wait_for_sources(pipeline: Pipeline, entity: str, worker: Worker) -> None:
     """Until the entities that it builds on have all their records, or the worker is stopped."""
     for source in _sources(pipeline, entity):
-        _wait_for(pipeline, source, entity, worker)
+        for awaited, is_done in completeness(pipeline, source):
+            worker.details = {"warnings": [f"{entity} waits for {awaited}."]}
+            while not (worker.stopping or is_done()):
+                worker.sleep(WAKE / 4)
 
 
-def _wait_for(pipeline: Pipeline, source: str, entity: str, worker: Worker) -> None:
-    def wait(what: str, is_done: Callable[[], bool]) -> None:
-        worker.details = {"warnings": [f"{entity} waits for {what}."]}
-        while not (worker.stopping or is_done()):
-            worker.sleep(WAKE / 4)
-
+def completeness(pipeline: Pipeline, source: str) -> Iterator[Condition]:
+    """What an entity needs to have all its records.  Await each before taking the next."""
     flows = _backfilled_flows(pipeline, source)
-    wait(f"the backfill of {source}", lambda: all(_is_complete(pipeline, flow) for flow in flows))
+    yield f"the backfill of {source}", lambda: all(_is_complete(pipeline, flow) for flow in flows)
     since = time.monotonic()
     if pipeline.config.entities[source].sql:
-        wait(f"{source} to be computed", lambda: pipeline.derived_until.get(source, 0) >= since)
+        yield f"{source} to be computed", lambda: pipeline.derived_until.get(source, 0) >= since
         return
-    wait(f"the writes to {source} to be merged", lambda: source not in pipeline.unfollowed)
+    yield f"the writes to {source} to be merged", lambda: source not in pipeline.unfollowed
     if not pipeline.standing.alone:  # another node may have made the backfill
-        wait(f"the edits of {source} to be merged", lambda: pipeline.links_merged_until.get(source, 0) >= since)
+        yield f"the edits of {source} to be merged", lambda: pipeline.links_merged_until.get(source, 0) >= since
 
 
 def _sources(pipeline: Pipeline, entity: str) -> list[str]:
-    """All that it builds on, each after its own."""
-    spec = pipeline.config.entities[entity]
-    direct = definition_of(spec).columns if spec.sql else ()
+    """All that it builds on, each after its own.  Those with partitions are awaited by their outlets."""
+    spec, entities = pipeline.config.entities[entity], pipeline.config.entities
+    direct = [name for name in definition_of(spec).columns if name in entities] if spec.sql else []
     return list(dict.fromkeys(each for source in direct for each in (*_sources(pipeline, source), source)))
 
 

@@ -12,7 +12,9 @@ from crdtsync.hub.derived.records import KEY_RULE, is_valid_key
 from crdtsync.hub.derived.sources import LogLost, Source, keys_under
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.service_edits import comparable
+from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
+from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.sides import Difference
 from crdtsync.hub.pages import Invalid
 from crdtsync.hub.records.merged import Published
@@ -43,8 +45,9 @@ class Recomputation:
         view = self._view
         try:
             for table, columns in view.definition.columns.items():
-                for page in Source(self._store, table, columns).listing():
-                    view.apply(table, page)
+                for store in self._stores_of(table):
+                    for page in Source(store, table, columns).listing():
+                        view.apply(table, page)
             for prefix in (state.merged_prefix(self._entity), f"{self._entity}:"):
                 for keys in keys_under(self._store, prefix):
                     view.adopt(keys)
@@ -55,6 +58,10 @@ class Recomputation:
             raise Rejected(f"The query of {self._entity} fails. {error.message}", hint=error.hint) from None
         except LogLost:
             raise Rejected(f"The change log of {self._entity} was shortened meanwhile.", hint="Try again.") from None
+
+    def _stores_of(self, table: str) -> list[State]:
+        partitions = range(describe(self._store).partitions.get(table, 0))
+        return [partition_state(self._store, number) for number in partitions] or [self._store]
 
     def _compare(self, step: Step) -> Differences:
         found = {partition: [Difference("invalid", found=problem)] for partition, problem in step.problems.items()}

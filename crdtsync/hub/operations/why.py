@@ -64,7 +64,7 @@ def why(store: State, name: str) -> Row:
     if hub.entities[entity].sql:
         source, time = (source, time) if merged.erased else (QUERY, merged.time)
         fields = [row | {"policy": "derived", "source": source, "time": instant(time)} for row in fields]
-        derivation = {"derived_from": derived_from(store, hub.entities[entity], key)}
+        derivation = {"derived_from": derived_from(store, hub.entities[entity], key, hub.partitions)}
     return derivation | {
         "entity": entity, "key": key, "state": "erased" if merged.erased else "exists" if merged.exists else "deleted",
         "source": source, "time": instant(time), "changed": instant(merged.time), "correlation": merged.correlation,

@@ -15,7 +15,9 @@ import msgspec
 from crdtsync.hub import state
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.commit.followers import MapFollower
+from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.logs import queues
+from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import requests
@@ -43,7 +45,8 @@ def consumer_names(entity: str) -> tuple[str, str]:
     return f"hub-records:{entity}", f"hub-links:{entity}"
 
 
-def workers(pipeline: Pipeline) -> list[Worker]:
+def workers(pipeline: Pipeline, exchange: Exchange | None) -> list[Worker]:
+    """It needs the `exchange` if the file has partitions."""
     found = [Worker(pipeline, "merge", partial(_serve, pipeline))]
     if not pipeline.standing.alone:
         concurrency = Concurrency(pipeline)
@@ -59,8 +62,21 @@ def workers(pipeline: Pipeline) -> list[Worker]:
         if pipeline.config.entities[entity].sql:
             from crdtsync.hub.derived.deriver import derive  # only a hub that has one loads the query's modules
 
-            found.append(Worker(pipeline, f"derived/{entity}", partial(derive, pipeline, entity)))
+            found.append(Worker(pipeline, f"derived/{entity}", partial(derive, pipeline, exchange, entity)))
+    if exchange is not None and pipeline.config.partition is not None:
+        found += _outlets(pipeline, exchange)
     return found
+
+
+def _outlets(pipeline: Pipeline, exchange: Exchange) -> Iterator[Worker]:
+    """A partition has one for each derived entity that reads it."""
+    file = pipeline.config.file
+    assert file is not None
+    for name in file.entities:
+        if pipeline.config.entities.keys() & partitioned_sources(file, name):
+            from crdtsync.hub.derived.outlet import serve
+
+            yield Worker(pipeline, f"outlet/{name}", partial(serve, pipeline, exchange, name))
 
 
 # -- writes through the API

@@ -246,7 +246,7 @@ class Hub:
             reconfiguration.drop_leftovers(pipeline)
             upkeep = Worker(pipeline, "upkeep", self._upkeep.run)
             found = [
-                *merging.workers(pipeline),
+                *merging.workers(pipeline, self._exchange),
                 upkeep,
                 Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline)),
             ]

@@ -43,7 +43,7 @@ def test_limits_are_for_all_partitions_together():
         (ITEM + 'fields.stock = "ledger"\n' + COPY, "`stock` is a ledger"),
         (ITEM + '[entities.line]\nforeign_keys = { item = "item" }\n' + COPY, "line refers to it"),
         (ITEM + 'fields.maker = { references = "maker" }\n[entities.maker]\n' + COPY, "it refers to maker"),
-        (ITEM + '[entities.page]\nkey = "k"\nsql = "SELECT _key AS k FROM item"\n' + COPY, "query of page reads it"),
+        (ITEM + 'key = "k"\nsql = "SELECT _key AS k FROM other"\n[entities.other]\n', "it is derived by `sql`"),
         (ITEM + system("a", "Shop") + flow("a", "in"), "only be read from a log or a queue"),
         (ITEM + "[entities.other]\npartitions = 2\n" + COPY + flow("a", "in", entity="other"), "the same events"),
         (ITEM + system("a", extra='nodes = ["x", "y", "z"]') + flow("a", "in"), "partitions need leases"),

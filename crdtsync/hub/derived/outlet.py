@@ -1,0 +1,112 @@
+"""Where a partition lets the main hub read the records that one derived entity is computed from.
+
+The main hub keeps the position in the change log, so a lost answer costs nothing, and any node that runs the partition
+can go on from there.  An outlet answers only once it has all that an earlier run of the partition may have had.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, NamedTuple
+
+from crdtsync.hub.config.derived import partitioned_sources
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, LogLost, Position, Records, Source
+from crdtsync.hub.derived.waiting import Condition, completeness
+from crdtsync.hub.logs import verifications
+from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.worker import WAKE, Worker
+
+
+class Question(NamedTuple):
+    entity: str
+    columns: list[str]
+    since: float  # the streams must have brought all changes from before this time
+    position: Position | None  # None: the end of the log
+    after: str | None  # it also asks for the page of records that follows this key
+
+
+class Answer(NamedTuple):
+    """All of it is from one moment, between two units of work."""
+
+    changed: Records
+    position: Position
+    is_behind: bool  # the log has more changes
+    is_whole: bool  # no source is in the middle of a transaction
+    listed: Records  # in the order of their keys; empty after the last page
+
+
+def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) -> None:
+    """The job of a `Worker`, on the node that merges the partition."""
+    config, started, outlet = pipeline.config, time.time(), Outlet(pipeline, worker)
+    assert config.file is not None and config.partition is not None
+    sources = [name for name in partitioned_sources(config.file, derived) if name in config.entities]
+    with exchange.serving_outlet(config.partition, derived, outlet):
+        for awaited, is_done in (each for source in sources for each in _recovery(pipeline, source, started)):
+            outlet.awaited = awaited
+            while not (worker.stopping or is_done()):
+                worker.sleep(WAKE / 4)
+        outlet.awaited = ""
+        worker.succeeded()
+        while not worker.stopping:
+            worker.sleep(WAKE)
+
+
+def _recovery(pipeline: Pipeline, entity: str, started: float) -> Iterator[Condition]:
+    """The stream comes before the gaps, since its first parcel tells a partition that it has lost changes."""
+    for flow in _readers(pipeline, entity):
+        yield _stream(pipeline, flow, started)
+        yield f"the lost changes of {flow.name}", partial(_has_all_changes, pipeline, flow)
+    yield from completeness(pipeline, entity)
+
+
+def _readers(pipeline: Pipeline, entity: str) -> list[Flow]:
+    return [flow for flow in pipeline.config.flows if flow.entity == entity and flow.inbound and not flow.dry_run]
+
+
+def _stream(pipeline: Pipeline, flow: Flow, moment: float) -> Condition:
+    return f"the latest changes of {flow.system}", lambda: pipeline.parcels_until.get(flow.system, 0) >= moment
+
+
+def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
+    """For a flow that cannot be verified, a person has to take note of the loss."""
+    gap = verifications.open_gap(pipeline.state, flow.name)
+    conflicts = flow_conflicts.open_conflicts_of(pipeline.state, flow.name)
+    return (gap is None or "lost" not in gap.kinds) and not any(row["kind"] == "gap" for row in conflicts)
+
+
+class Outlet:
+    def __init__(self, pipeline: Pipeline, worker: Worker) -> None:
+        self._pipeline, self._worker = pipeline, worker
+        self.awaited = "its start"  # until it answers
+
+    def read(self, question: list[Any]) -> list[Any] | None:
+        """An `Answer` to a `Question`, or None if the log does not go on from its position.  Raises Unavailable."""
+        pipeline, asked = self._pipeline, Question(*question)
+        self._check_ready(asked)
+        with pipeline.lock:
+            source = Source(pipeline.state, asked.entity, asked.columns, asked.position)
+            try:
+                changed = source.read(source.changed_keys(RECORDS_AT_ONCE))
+            except LogLost:
+                return None
+            is_whole = not pipeline.boundaries.open_spans([asked.entity])
+            listed = {} if asked.after is None else source.page_after(asked.after)
+        return list(Answer(changed, source.position, source.is_behind, is_whole, listed))
+
+    def _check_ready(self, asked: Question) -> None:
+        if self.awaited:
+            raise Unavailable(f"It waits for {self.awaited}.")
+        if self._worker.stopping:
+            raise Unavailable("It has stopped on its node.")
+        if asked.entity not in self._pipeline.config.entities:
+            raise Unavailable("Its node has another hub file.")
+        for flow in _readers(self._pipeline, asked.entity):
+            awaited, is_done = _stream(self._pipeline, flow, asked.since)
+            if not is_done():
+                raise Unavailable(f"It waits for {awaited}.")

@@ -1,0 +1,99 @@
+"""Keeps a query's copy of the entities that have partitions, and brings it to a cut.
+
+Partitions store a stream's pages at their own pace.  Read at any moment, one could show a deletion while another still
+lacks the row that has replaced it.  So the last changes are read while the streams are held.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from crdtsync.hub.derived.feeds import Feed
+from crdtsync.hub.derived.outlet import Answer
+from crdtsync.hub.derived.sources import Records
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.query.views.definition import Definition
+
+REST_FACTOR = 4  # after a cut, or a look that found nothing, the partitions are left alone for so many times as long
+REST_SECONDS_MAX = 1.0
+
+
+class PartitionedSources:
+    """`apply` takes records into the copy, and counts those that differ.  The methods raise what `Feed.read` does."""
+
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        exchange: Exchange,
+        derived: str,
+        definition: Definition,
+        apply: Callable[[str, Records], int],
+    ) -> None:
+        file = pipeline.config.file
+        assert file is not None
+        self._pipeline, self._cuts, self._apply = pipeline, exchange.cuts, apply
+        self.feeds = [
+            Feed(exchange, derived, table, number, columns)
+            for table, columns in definition.columns.items()
+            if file.entities[table].is_partitioned
+            for number in range(file.entities[table].partitions)
+        ]
+        self._systems = {flow.system for flow in file.flows if flow.inbound and flow.entity in definition.columns}
+        self._unlisted = dict.fromkeys(self.feeds, "")  # the last key that each has listed
+        self._rests_until = 0.0
+
+    def load(self, is_stopping: Callable[[], bool]) -> None:
+        """Copy all records.  After a failure, the next call goes on from there."""
+        for feed in list(self._unlisted):
+            while feed in self._unlisted and not is_stopping():
+                if listed := self._read(feed, self._unlisted[feed]).listed:
+                    self._apply(feed.entity, listed)
+                    self._unlisted[feed] = next(reversed(listed))
+                else:
+                    del self._unlisted[feed]
+
+    def take_some(self) -> bool:
+        """Take the next changes of each partition.  Returns whether any has more."""
+        began = time.monotonic()
+        answers = [self._read(feed) for feed in self.feeds]
+        if not any(answer.changed for answer in answers):
+            self._rest_after(began)
+        return any(answer.is_behind for answer in answers)
+
+    def compare(self, feed: Feed, after: str) -> tuple[int, str | None]:
+        """Read a page again.  Returns in how many records the copy had missed a change, and its last key, if any."""
+        answer = self._read(feed, after)
+        differing = self._apply(feed.entity, answer.listed)
+        return 0 if answer.is_behind else differing, next(reversed(answer.listed), None)
+
+    def _read(self, feed: Feed, after: str | None = None) -> Answer:
+        answer = feed.read(after)
+        self._apply(feed.entity, answer.changed)
+        return answer
+
+    def rest_seconds(self) -> float:
+        """Until the partitions should be read again."""
+        return max(self._rests_until - time.monotonic(), 0)
+
+    def _rest_after(self, began: float) -> None:
+        now = time.monotonic()
+        self._rests_until = now + min(REST_FACTOR * (now - began), REST_SECONDS_MAX)
+
+    @contextmanager
+    def at_cut(self, is_stopping: Callable[[], bool]) -> Iterator[bool]:
+        """Hold the streams, and take all changes.  Gives whether they end with the same whole transactions."""
+        began, answers = time.monotonic(), list[tuple[Feed, Answer]]()
+        try:
+            with self._cuts.still(self._systems & self._pipeline.standing.systems, is_stopping) as is_cut:
+                for feed in self.feeds if is_cut else ():
+                    answers.append((feed, feed.read()))
+                    while answers[-1][1].is_behind and not is_stopping():
+                        answers.append((feed, feed.read()))
+                yield is_cut and all(each.is_whole and not each.is_behind for each in dict(answers).values())
+        finally:
+            self._rest_after(began)
+            for feed, answer in answers:  # only now, so that the streams do not wait for it
+                self._apply(feed.entity, answer.changed)
