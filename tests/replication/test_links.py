@@ -227,6 +227,16 @@ def test_link_opened_by_a_stale_hello_is_closed(own_comes: bool) -> None:
     assert nodes[0].engine.ctx.counters["hellos_outdated"] == 1
 
 
+def test_linked_peer_takes_a_higher_number_than_an_incarnation_that_is_heard_of_late() -> None:
+    """As after a wipe with a clock that was set back. Otherwise its deltas would be dropped as old for ever."""
+    cluster, nodes = mesh(2)
+    late = nodes[1].store.identity.start + 1_000
+    nodes[0].engine.ctx.replica.later_start("n1", late)
+    nodes[1].add("k", "second")
+    cluster.until(lambda: cluster.equal("n0", "n1"), 60.0)
+    assert nodes[1].store.identity.start == late + 1
+
+
 def test_node_superseded_while_joining_goes_idle() -> None:
     cluster = Cluster()
     node = cluster.node("a")

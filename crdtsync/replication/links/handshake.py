@@ -220,15 +220,15 @@ class Handshake:
         if peer is None:
             return None
         mine, known = (hello.start, hello.instance), (peer.start, peer.instance)
-        if mine == known:
+        heard = max(ctx.replica.heard.get(hello.node, 0), peer.start)  # also through a relay, or a delayed message
+        if mine == known and hello.start == heard:
             return None
-        if mine > known and hello.start >= ctx.replica.heard.get(hello.node, 0):
+        if mine > known and hello.start >= heard:
             if peer.link is not None:
                 self.refuse(peer.link, "superseded", "a later incarnation has connected", f"{known[0]}:{known[1]}")
             return None
-        if peer.link is not None and ctx.phi(peer) < ctx.settings.suspect_phi:
+        if mine != known and peer.link is not None and ctx.phi(peer) < ctx.settings.suspect_phi:
             return Refusal("superseded", "a later incarnation is alive", f"{hello.start}:{hello.instance}")
-        heard = max(ctx.replica.heard.get(hello.node, 0), peer.start)
         text = f"incarnation {heard} of this node has already been seen"
         return Refusal("old_start", text, f"{hello.start}:{hello.instance}", heard)
 

@@ -200,6 +200,10 @@ class Heartbeats:
             ctx.counters["announcements_outdated"] += 1
             self.handshake.drop_if_stale_hello(link, announce.node, announce.start)
             return
+        if not ctx.replica.later_start(peer.node, peer.start):
+            # All its deltas are dropped as old. The next handshake tells it so, and it takes a higher number.
+            self.handshake.drop(link, "a later incarnation has been seen")
+            return
         peer.announce_seq, peer.actor, peer.answered = announce.seq, announce.actor, announce.answers
         peer.latest_heartbeat = max(peer.latest_heartbeat, (announce.start, announce.seq))
         peer.detector.heartbeat(ctx.now)
