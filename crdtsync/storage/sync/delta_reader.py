@@ -22,6 +22,7 @@ from crdtsync.storage.view import View
 
 LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, without a view: pushes are small
 STREAMED_ROWS = 10_000  # a replica with nothing is sent more table rows than this without collecting them first
+PACKED_PER_SLICE = 192 << 10  # bytes of such rows in a time slice: a millisecond or two. A pause follows each slice.
 FILTERED_CHUNKS = 16  # snapshot chunks that `scan_changes` examines for one page
 
 
@@ -114,7 +115,7 @@ class DeltaReader:
         packer = self._packer
         chunks: list[PackedRows] = []
         rows: list[Row] = []
-        total = packed = 0
+        total = packed = yielded = 0
         for found in slices:
             total += size_of(found)
             if total > bytes_max:
@@ -124,7 +125,9 @@ class DeltaReader:
                 *full, rows = packer.split(rows, part_bytes)
                 chunks += map(packer.pack, full)
                 packed = total - size_of(rows)
-            yield
+            if not found or total - yielded >= PACKED_PER_SLICE:  # an empty slice stands for other work
+                yielded = total
+                yield
         return chunks + [packer.pack(chunk) for chunk in packer.split(rows, part_bytes)]
 
     def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int) -> list[Row] | None:
