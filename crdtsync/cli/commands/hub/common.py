@@ -17,6 +17,7 @@ import click
 from crdtsync.cli.options import Decorator, Duration, Function, Instant, Integer, Remote, connection_options
 from crdtsync.cli.output import FORMS, Printer, as_json, cell, print_csv, say, table
 from crdtsync.daemon.escape import safe
+from crdtsync.errors import Unreachable
 from crdtsync.hub.units import Seconds
 
 if TYPE_CHECKING:
@@ -76,15 +77,26 @@ def patience_option(default: float) -> Decorator:
     )  # fmt: skip
 
 
-def with_whole_hub(function: Function) -> Function:
-    """Adds the options that name a node. The command gets the hub's `State` and the form of the output."""
+def with_whole_hub(function: Function, *, only_reads: bool = False) -> Function:
+    """Adds the options that name a node. The command gets the hub's `State` and the form of the output.
+
+    The buckets cannot be listed while a worker is down. A command that `only_reads` then takes the default one.
+    """
 
     @functools.wraps(function)
     def command(remote: Remote, bucket: str | None, **given: Any) -> Any:
-        from crdtsync.hub.operations.description import find
+        from crdtsync.hub.operations.description import find, find_all
 
         with remote.client() as client:
-            return function(find(client, bucket), remote.output, **given)
+            try:
+                store = find(client, bucket)
+            except Unreachable as error:
+                if bucket is not None:
+                    raise
+                if not (only_reads and (found := find_all(client, "default"))):
+                    raise Unreachable(error.message, hint="Name the hub's bucket with --bucket.") from None
+                store = found[0]
+            return function(store, remote.output, **given)
 
     bucket = click.option("--bucket", "-b", metavar="NAME", help="The hub's bucket, if the cluster has several hubs.")
     return connection_options(bucket(command))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import time
 from collections.abc import Iterator
@@ -26,7 +27,7 @@ name_argument = click.argument("name", metavar="FLOW|SYSTEM")
 
 @click.command("status")
 @click.option("--strict", is_flag=True, help="Exit with 1 if the hub is degraded too, as by drift or dead letters.")
-@with_whole_hub
+@functools.partial(with_whole_hub, only_reads=True)
 @output_option
 def status(store: State, output: str, strict: bool) -> int:
     """Show nodes, systems and flows, and what needs attention.
