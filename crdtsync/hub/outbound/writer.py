@@ -58,9 +58,15 @@ class Writer:
 
     def keep_rate(self, count: int) -> None:
         """Wait until so many items may be sent."""
-        if self._flow.rate:
-            self._worker.sleep(self._free_at - time.monotonic())
-            self._free_at = time.monotonic() + count / self._flow.rate
+        rate, share = self._flow.rate, self._flow.own_keys
+        if not rate:
+            return
+        self._worker.sleep(self._free_at - time.monotonic())
+        if share is None or rate >= 1:
+            self._free_at = time.monotonic() + count / rate
+        elif count:  # one record from each partition at once would exceed the flow's rate, so they take turns
+            self._worker.sleep((share.number / share.partitions / rate - time.time()) % (1 / rate))
+            self._free_at = time.monotonic() + (count - 0.5) / rate  # which is in time for its next turn
 
     def send(self, items: list[Item]) -> list[Result]:
         """Only the call of `write`, for joining several in a transaction.  Raises TransactionRefused too."""

@@ -1,5 +1,6 @@
 """What a hub file with partitions may say, and how keys are divided."""
 
+import json
 from collections import Counter
 
 import pytest
@@ -8,6 +9,8 @@ import crdtsync.hub
 from crdtsync.errors import ConfigError
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.shares import partition_of
+from crdtsync.testing.shopify import ShopifyStandIn
+from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.helpers import flow, system, until
 
 ITEM = "[entities.item]\npartitions = 3\n"
@@ -28,6 +31,15 @@ def test_consecutive_keys_are_spread_evenly():
     sizes = Counter(partition_of(str(number), 4) for number in range(1, 10_001))
     assert len(sizes) == 4
     assert min(sizes.values()) > 2300
+
+
+@pytest.mark.parametrize("shop", [ShopifyStandIn, WooCommerceStandIn])
+def test_no_partition_calls_a_shop(shop):
+    """Each would take the shop's whole rate limit for its own."""
+    with shop() as running:
+        settings = "".join(f"{key} = {json.dumps(value)}\n" for key, value in running.settings.items())
+    with pytest.raises(ConfigError, match=r"item has `partitions`, which \w+ does not support"):
+        crdtsync.hub.parse(f"{ITEM}[systems.shop]\n{settings}" + flow("shop", "out"))
 
 
 def test_limits_are_for_all_partitions_together():
