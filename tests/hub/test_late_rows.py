@@ -36,6 +36,11 @@ BUCKETS = (f"run{number}" for number in itertools.count())
 long = pytest.mark.long
 
 
+def next_millisecond():
+    """The store dates rows in milliseconds.  Of two concurrent rows from the same one, either node's can win."""
+    time.sleep(0.001)
+
+
 class Side:
     """One node's hub, which merges and runs all systems."""
 
@@ -54,10 +59,15 @@ class Side:
         if position >= len(log):
             return False
         event = log.pop(0) if name == QUEUE else log[position]
-        self.intakes[name].apply([event], Origin("stream", self.world.clock.tick()), {key: position + 1})
+        self.apply(name, [event], {key: position + 1})
         return True
 
+    def apply(self, name, events, *positions):
+        next_millisecond()
+        self.intakes[name].apply(events, Origin("stream", self.world.clock.tick()), *positions)
+
     def write(self, name):
+        next_millisecond()
         writer, database = self.writers[name], self.world.systems[name]
         items, results = writer.plan(list(KEYS)).items, []
         for write in (item.write for item in items):
@@ -68,6 +78,7 @@ class Side:
 
     def follow(self):
         """What the threads do that follow other nodes' links, and the maps."""
+        next_millisecond()
         with self.pipeline.work() as work:
             for record in work.records("item", list(KEYS)):
                 record.touch(None)
@@ -147,7 +158,13 @@ def world(pair, clock):
 @pytest.fixture(params=["the successor's row wins", "the late row wins"])
 def in_order(request):
     """Runs the old node's steps and the new node's, in either order."""
-    return lambda old, new: [step() for step in ((old, new) if "successor" in request.param else (new, old))]
+
+    def run(old, new):
+        for step in (old, new) if "successor" in request.param else (new, old):
+            next_millisecond()
+            step()
+
+    return run
 
 
 def test_a_record_with_several_links_is_one_row(world):
@@ -169,10 +186,7 @@ def test_a_stale_map_is_not_written_over_newer_data(world, in_order):
     world.edit("a", x=1)
     world.edit("a", x=0, y=2)
     first, second = world.systems["a"].log[-2:]
-    origin = Origin("stream", world.clock.tick())
-    in_order(
-        lambda: world.old.intakes["a"].apply([first], origin), lambda: world.new.intakes["a"].apply([second], origin)
-    )
+    in_order(lambda: world.old.apply("a", [first]), lambda: world.new.apply("a", [second]))
     world.heal()
     world.finish(world.new)
     assert world.everywhere(world.new) == {"x": 0, "y": 2, "z": None}
@@ -227,7 +241,7 @@ def test_a_late_row_that_has_hidden_a_change_is_published_again(world):
     world.new.read("b")
     same = world.systems["a"].read("K")
     same.version += 1
-    world.old.intakes["a"].apply([same], Origin("stream", world.clock.tick()))
+    world.old.apply("a", [same])
     world.heal()
     hidden = world.new.merged("K")
     world.new.follow()
