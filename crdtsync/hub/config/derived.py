@@ -31,6 +31,12 @@ def partitioned_sources(file: HubConfig, name: str) -> list[str]:
     return [table for table in tables if file.entities[table].is_partitioned]
 
 
+def held_systems(file: HubConfig, name: str) -> list[str]:
+    """The systems that those `partitioned_sources` are read from."""
+    sources = partitioned_sources(file, name)
+    return sorted({flow.system for flow in file.flows if flow.entity in sources and flow.inbound and not flow.dry_run})
+
+
 def fingerprint(entity: Entity) -> str:
     """It changes with the query or its key."""
     return state.digest(entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key)

@@ -10,6 +10,7 @@ new query are all the same case, and none of them can lose a change.
 | `sources`      | reads the records of the query's entities, and their changes |
 | `outlet`       | in a partition, lets the main hub read them                  |
 | `feeds`        | follows one outlet                                           |
+| `holds`        | holds a stream meanwhile, on the node that reads it          |
 | `partitioned`  | follows all partitions of the query's entities, to a cut     |
 | `records`      | writes the result's rows as records                          |
 | `derivation`   | takes the changes in, and writes what they affect            |

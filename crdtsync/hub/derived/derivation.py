@@ -68,36 +68,25 @@ class Derivation:
                     self._apply(source.entity, source.read(keys))
             is_behind = partitioned is not None and partitioned.take_some()
             if not (is_behind or any(source.is_behind for source in self.sources)):
-                return self._take_last_changes() if partitioned is None else self._reach_cut(partitioned)
+                is_whole = self._take_last_changes() if partitioned is None else self._reach_cut(partitioned)
+                self.view.adopt(self.own.changed_keys(only_foreign=True))  # by a node that merged in a network split
+                return is_whole
         return False
 
     def _reach_cut(self, partitioned: PartitionedSources) -> bool:
         """The streams are held only if the copy has changed since the last cut."""
         if not self._is_at_cut:
-            with partitioned.at_cut(self._is_stopping) as is_cut:
-                changes, is_whole = self._last_changes()
-            for entity, changed in changes.items():
-                self._apply(entity, changed)
-            self._is_at_cut = is_cut and is_whole
-        self._adopt_foreign_records()
+            self._is_at_cut = partitioned.take_to_cut(self._take_last_changes, self._is_stopping)
         return self._is_at_cut
 
     def _take_last_changes(self) -> bool:
-        changes, is_whole = self._last_changes()
-        for entity, changed in changes.items():
-            self._apply(entity, changed)
-        self._adopt_foreign_records()
-        return is_whole
-
-    def _last_changes(self) -> tuple[dict[str, Records], bool]:
-        """By entity, of the sources without partitions.  Also whether they end with whole transactions."""
+        """Of the sources without partitions.  Returns whether they end with whole transactions."""
         with self.pipeline.lock:  # so that it sees no half of a unit of work
             changes = {source.entity: source.read(source.changed_keys()) for source in self.sources}
-            return changes, not self.pipeline.boundaries.open_spans(changes)
-
-    def _adopt_foreign_records(self) -> None:
-        """Those that a node has written which merged while the network was split."""
-        self.view.adopt(self.own.changed_keys(only_foreign=True))
+            is_whole = not self.pipeline.boundaries.open_spans(changes)
+        for entity, changed in changes.items():
+            self._apply(entity, changed)
+        return is_whole
 
     def _apply(self, entity: str, changed: Records) -> int:
         differing = self.view.apply(entity, changed) if changed else 0

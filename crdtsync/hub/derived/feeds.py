@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 from typing import Any
 
@@ -23,14 +22,13 @@ class Feed:
     def __init__(self, exchange: Exchange, derived: str, entity: str, partition: int, columns: Iterable[str]) -> None:
         self._exchange, self._derived, self._partition = exchange, derived, partition
         self.entity, self._columns = entity, list(columns)
-        self._since = time.time()  # a reader that was killed may have left the partitions with different pages
         self._position: Position | None = None
         self._outlet: Outlet | None = None
 
-    def read(self, after: str | None = None) -> Answer:
-        """The next changes, and the page of records `after` a key.  Raises PartitionUnavailable and LogLost."""
+    def read(self, after: str | None = None, ages: dict[str, float] | None = None) -> Answer:
+        """The next changes; see `Question`.  Raises PartitionUnavailable and LogLost."""
         try:
-            found = self._ask(list(Question(self.entity, self._columns, self._since, self._position, after)))
+            found = self._ask(list(Question(self.entity, self._columns, ages or {}, self._position, after)))
         except Unavailable as error:
             raise PartitionUnavailable(f"partition {self._partition} of {self.entity}. {error}") from None
         if found is None:

@@ -6,6 +6,7 @@ can go on from there.  An outlet answers only once it has all that an earlier ru
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -26,7 +27,7 @@ from crdtsync.hub.worker import WAKE, Worker
 class Question(NamedTuple):
     entity: str
     columns: list[str]
-    since: float  # the streams must have brought all changes from before this time
+    ages: dict[str, float]  # by system; its stream must have brought all changes that are so many seconds old
     position: Position | None  # None: the end of the log
     after: str | None  # it also asks for the page of records that follows this key
 
@@ -107,6 +108,6 @@ class Outlet:
         if asked.entity not in self._pipeline.config.entities:
             raise Unavailable("Its node has another hub file.")
         for flow in _readers(self._pipeline, asked.entity):
-            awaited, is_done = _stream(self._pipeline, flow, asked.since)
+            awaited, is_done = _stream(self._pipeline, flow, time.time() - asked.ages.get(flow.system, math.inf))
             if not is_done():
                 raise Unavailable(f"It waits for {awaited}.")

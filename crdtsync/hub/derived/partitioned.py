@@ -7,10 +7,12 @@ lacks the row that has replaced it.  So the last changes are read while the stre
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 
+from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.derived.feeds import Feed
+from crdtsync.hub.derived.holds import Hold
 from crdtsync.hub.derived.outlet import Answer
 from crdtsync.hub.derived.sources import Records
 from crdtsync.hub.partitions.exchange import Exchange
@@ -34,14 +36,14 @@ class PartitionedSources:
     ) -> None:
         file = pipeline.config.file
         assert file is not None
-        self._pipeline, self._cuts, self._apply = pipeline, exchange.cuts, apply
+        self._apply = apply
         self.feeds = [
             Feed(exchange, derived, table, number, columns)
             for table, columns in definition.columns.items()
             if file.entities[table].is_partitioned
             for number in range(file.entities[table].partitions)
         ]
-        self._systems = {flow.system for flow in file.flows if flow.inbound and flow.entity in definition.columns}
+        self._holds = [Hold(pipeline, system) for system in held_systems(file, derived)]
         self._unlisted = dict.fromkeys(self.feeds, "")  # the last key that each has listed
         self._rests_until = 0.0
 
@@ -82,18 +84,28 @@ class PartitionedSources:
         now = time.monotonic()
         self._rests_until = now + min(REST_FACTOR * (now - began), REST_SECONDS_MAX)
 
-    @contextmanager
-    def at_cut(self, is_stopping: Callable[[], bool]) -> Iterator[bool]:
-        """Hold the streams, and take all changes.  Gives whether they end with the same whole transactions."""
-        began, answers = time.monotonic(), list[tuple[Feed, Answer]]()
+    def take_to_cut(self, take_others: Callable[[], bool], is_stopping: Callable[[], bool]) -> bool:
+        """Hold the streams, and take all changes.  Returns whether they end with the same whole transactions.
+
+        `take_others` does the same for the entities without partitions.
+        """
+        began, answers, lasted = time.monotonic(), list[tuple[Feed, Answer]](), list[bool]()
         try:
-            with self._cuts.still(self._systems & self._pipeline.standing.systems, is_stopping) as is_cut:
-                for feed in self.feeds if is_cut else ():
-                    answers.append((feed, feed.read()))
+            with ExitStack() as held:
+                ages = {}  # an interruption leaves the partitions with different pages, until those have come again
+                for hold in self._holds:
+                    if (age := hold.begin()) is None:
+                        return False
+                    held.callback(lambda hold: lasted.append(hold.end()), hold)
+                    ages[hold.system] = age
+                for feed in self.feeds:
+                    answers.append((feed, feed.read(ages=ages)))
                     while answers[-1][1].is_behind and not is_stopping():
                         answers.append((feed, feed.read()))
-                yield is_cut and all(each.is_whole and not each.is_behind for each in dict(answers).values())
+                is_whole = take_others()
         finally:
             self._rest_after(began)
             for feed, answer in answers:  # only now, so that the streams do not wait for it
                 self._apply(feed.entity, answer.changed)
+        last_answers = dict(answers).values()
+        return is_whole and all(lasted) and all(last.is_whole and not last.is_behind for last in last_answers)

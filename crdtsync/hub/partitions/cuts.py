@@ -23,6 +23,7 @@ class Cuts:
         self._uneven: dict[str, float] = {}  # by system, since when
         self._interrupted: set[str] = set()  # the systems that stay uneven until they are attached again
         self._unstored: dict[str, float] = {}  # by system, since when the main hub has yet to store its part of a page
+        self.resumed_at: dict[str, float] = {}  # by system, when it was last attached after an interruption
         self._parcels = 0  # that are on their way
         self._holders = 0  # writers and readers that wait for a cut, or work at it
         self._since_cut = Counter[str]()  # by the system that is written to, the events that have come since
@@ -57,6 +58,8 @@ class Cuts:
 
     def attached(self, system: str, *, is_even: bool) -> None:
         with self._changed:
+            if system in self._interrupted:
+                self.resumed_at[system] = time.time()
             self.interrupt(system)
             self._interrupted.discard(system)
             self.after_page(system, is_even=is_even)

@@ -14,6 +14,7 @@ from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub import state
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.config.shops import is_action
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
@@ -269,6 +270,11 @@ class Hub:
             writer = JointWriter(pipeline, self.partitions.exchange, role, joint).worker
             writer.has_record = self.partitions.has_record
             workers.append(writer)
+        if self.partitions is not None and any(role in held_systems(self.config, name) for name in pipeline.mergers):
+            from crdtsync.hub.derived.holds import grant_holds  # only a hub that has a derived entity loads those
+
+            job = partial(grant_holds, pipeline, self.partitions.exchange.cuts, role)
+            workers.append(Worker(pipeline, f"holds/{role}", job))
         verifier = Verifier(pipeline, role, source, deliveries, pipeline.budget)
         return with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
 

@@ -9,7 +9,7 @@ import crdtsync
 import crdtsync.hub
 from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Page
-from crdtsync.hub.derived import feeds
+from crdtsync.hub.derived import feeds, holds
 from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.operations import actions, status, verify, why
 from crdtsync.hub.operations.partitions import partition_state
@@ -33,8 +33,8 @@ def until(condition):
     waiting.until(condition, 60)
 
 
-def file(extra=""):
-    text = "[entities.stock]\npartitions = 3\n" + system("erp") + flow("erp", "in", extra, "stock")
+def file(extra="", nodes=""):
+    text = "[entities.stock]\npartitions = 3\n" + system("erp", extra=nodes) + flow("erp", "in", extra, "stock")
     return text + entity("stocked", '"id"', STOCKED)
 
 
@@ -100,8 +100,15 @@ def test_a_partition_that_is_down_deletes_nothing(erp, hub):
 
 
 @LONG
-def test_a_partition_that_is_slow_with_its_page_deletes_nothing(erp, hub, monkeypatch):
-    running, new, take, may_take = computed(hub, file()), new_key_in(2), ParcelReader._take, threading.Event()
+@pytest.mark.parametrize("nodes", [1, 2], ids=["one node", "another node reads"])
+def test_a_partition_that_is_slow_with_its_page_deletes_nothing(crdtsync_cluster, erp, hub, monkeypatch, nodes):
+    first, *others = crdtsync_cluster(nodes)
+    text = system("web", extra=f'nodes = ["{first.name}"]') + flow("web", "out", entity="stocked")
+    text = 'hub.failover_after = "3s"\n' + text + file(nodes=f'nodes = ["{[first, *others][-1].name}"]')
+    running, *_ = [hub(text, node=node) for node in (first, *others)]
+    until(lambda: units(running) == dict.fromkeys(KEYS, 1) and not said(running))
+    assert running.pipeline.merging and ("erp" in running.roles) == (nodes == 1)
+    new, take, may_take = new_key_in(2), ParcelReader._take, threading.Event()
     fast, slow = (partition_state(running.pipeline.state, number).bucket for number in (0, 2))
 
     def take_late(self, parcel, worker):
@@ -117,6 +124,17 @@ def test_a_partition_that_is_slow_with_its_page_deletes_nothing(erp, hub, monkey
     may_take.set()
     until(lambda: f"stock:{new}" in slow and not said(running))
     assert len(changes(running)) == len(KEYS)
+
+
+@LONG
+def test_a_hold_that_nobody_ends_lets_the_stream_go_on(erp, hub, monkeypatch):
+    running = computed(hub, file())
+    monkeypatch.setattr(holds, "HOLD_SECONDS", 0.5)
+    hold = holds.Hold(running.pipeline, "erp")
+    assert hold.begin() is not None
+    erp.put("1", quantity=2)
+    until(lambda: units(running)["1"] == 2)
+    assert not hold.end()
 
 
 @LONG
@@ -175,8 +193,8 @@ def test_a_successor_that_is_behind_deletes_nothing(erp, hub, monkeypatch, is_ve
 def test_verification_repairs_a_copy_that_has_missed_a_change(erp, hub, monkeypatch):
     running, read, missed = computed(hub, file()), feeds.Feed.read, []
 
-    def read_without_changes(self, after=None):
-        answer = read(self, after)
+    def read_without_changes(self, *arguments, **options):
+        answer = read(self, *arguments, **options)
         missed.extend(answer.changed)
         return answer._replace(changed={})
 
