@@ -30,6 +30,7 @@ SEED = 20_130_101
 INTERRUPTED = "it was interrupted"
 TIME_IS_UP = "the overall time limit was reached"
 LOG_LINES = 15  # lines of output shown for a failed process
+EXIT_WAIT = 3.0  # seconds for killed processes to disappear; one that nobody reaps never does
 Progress = Callable[[str], None]
 
 
@@ -157,8 +158,7 @@ def process(task: Task, timeout: float) -> Sample:
             text = f"{task.driver} on {task.system} took more than {timeout:g} s."
             raise EnvironmentFault(text, changed="") from late
         finally:
-            with suppress(ProcessLookupError):  # all have exited
-                os.killpg(running.pid, signal.SIGKILL)
+            _end_group(running)
     lines = out.splitlines()
     if not lines:
         log = stderr.decode(errors="replace").splitlines()[-LOG_LINES:]
@@ -166,6 +166,16 @@ def process(task: Task, timeout: float) -> Sample:
         text = f"{task.driver} on {task.system} ended with status {running.returncode}."
         raise EnvironmentFault(text, hint=log[-1] if log else "", changed="")
     return msgspec.json.decode(lines[-1], type=Sample)
+
+
+def _end_group(leader: subprocess.Popen[bytes]) -> None:
+    """Kill a sample's processes and wait until they are gone, so that they do not slow down the next sample."""
+    deadline = time.monotonic() + EXIT_WAIT
+    with suppress(ProcessLookupError):  # all have exited
+        while time.monotonic() < deadline:
+            os.killpg(leader.pid, signal.SIGKILL)
+            leader.wait()
+            time.sleep(0.01)
 
 
 def _line(workload: Workload, system: str, turn: int, plan: Plan, sample: Sample) -> str:
