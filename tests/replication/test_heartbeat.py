@@ -81,3 +81,15 @@ def test_only_the_last_message_of_a_split_heartbeat_acknowledges() -> None:
     assert len(announcements) > 1
     assert [message.answers > 0 for message in announcements] == [False] * (len(announcements) - 1) + [True]
     assert [clocks.bucket for message in announcements for clocks in message.buckets] == nodes[0].store.buckets.names()
+
+
+def test_vector_that_has_only_become_shorter_is_not_taken_for_corrupt_rows() -> None:
+    cluster, nodes = mesh(2)
+    nodes[0].add("k", "first")
+    cluster.run(5.0)
+    link = nodes[0].engine.ctx.ready_links()[0]
+    clock, synced, leased = link.sent_clocks["default"]
+    retired = {12345: 1}
+    link.sent_clocks["default"], link.announcements = (clock | retired, synced | retired, leased), 1
+    cluster.run(2 * nodes[0].config.heartbeat_interval)
+    assert link.sent_clocks["default"][0] == clock and not nodes[1].engine.ctx.peers["n0"].silent

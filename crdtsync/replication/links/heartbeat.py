@@ -138,7 +138,10 @@ class Heartbeats:
         # RULE: `leased` counts once `synced` is covered, so that must not be an underestimate
         if whole or not before or leased is not None or before_leased is not None:
             return BucketClocks(bucket, clock, synced, whole=True, leased=leased)
-        return BucketClocks(bucket, missing(before, clock), missing(before_synced, synced), whole=False)
+        new, new_synced = missing(before, clock), missing(before_synced, synced)
+        if not new and not new_synced:  # a retirement has only shortened them; no entries would mean corrupt rows
+            return BucketClocks(bucket, clock, synced, whole=True)
+        return BucketClocks(bucket, new, new_synced, whole=False)
 
     def _send_advertisements(self) -> None:
         """Send the vectors that `Gossip` wants peers to learn before the next regular heartbeat."""
