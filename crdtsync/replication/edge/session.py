@@ -61,6 +61,7 @@ class Session:
         self._skews = deque([peer.wall_ms - ctx.wall_ms], SKEW_SAMPLES)
         self._dirty: set[str] = set()  # buckets whose state may have changed at either end
         self._deferred: set[str] = set()  # buckets with a push that waits for an answer
+        self._damaged: set[str] = set()  # buckets that were reported as corrupt; no event announces their repair
         self._list_buckets()
 
     @property
@@ -119,7 +120,8 @@ class Session:
             self.reports.ask()
             self.asked_at = now
         receiver.fetch()
-        self.changed(self.channel.problems)
+        damaged, self._damaged = self._damaged, set()
+        self.changed([*self.channel.problems, *damaged])
 
     def is_silent(self) -> bool:
         """Return whether the peer has not been heard for so long that the link should be closed."""
@@ -165,6 +167,8 @@ class Session:
         if clock and bucket not in self.sender.offered and ctx.replica.has(bucket, theirs.clock):
             self.channel.problems.pop(bucket, None)
         intact = ctx.replica.takes(bucket)
+        if buckets.damaged(bucket):
+            self._damaged.add(bucket)
         entry = m.EdgeBucket(
             bucket, clock, synced, floor, accepts=intact and self.rules.accepts(bucket),
             offers=bucket in self.sender.offered, lost=self.rules.is_lost(theirs),

@@ -8,7 +8,7 @@ from crdtsync.errors import ConfigError, MembershipMisuse
 from crdtsync.replication import messages as m
 from crdtsync.replication.edge.holdings import FILE
 from tests.replication.edge.fleet import Fleet, elements, fill, total, write
-from tests.storage.helpers import add, increment, remove
+from tests.storage.helpers import add, element, increment, remove
 
 
 def test_a_device_lists_the_keys_that_no_server_has() -> None:
@@ -305,3 +305,21 @@ def test_a_servers_traffic_per_device_does_not_grow_with_their_number() -> None:
         return fleet.traffic(server, since) / count
 
     assert per_device(12) < 1.1 * per_device(3)
+
+
+def test_a_device_learns_of_a_repair_that_began_and_ended_between_two_sweeps() -> None:
+    fleet = Fleet(2)
+    device, server = fleet.device("d"), fleet.servers[0]
+    write(device, "default", add, "s", "corrupt")
+    device.sync()
+    fleet.run(5)
+    server.engine.edges.sweep_at = fleet.now + 5
+    fleet.lose = lambda one, two, message: isinstance(message, m.RepairReply)
+    server.damage_row(element("s", "corrupt"))
+    write(device, "default", add, "s", "later")
+    fleet.run(0.5)
+    fleet.lose = lambda one, two, message: False
+    server.engine.edges.sweep_at = fleet.now + 60
+    fleet.until(lambda: not server.store.buckets.damaged("default"), 30.0)
+    server.engine.edges.sweep_at = fleet.now
+    fleet.until(lambda: elements(server, "default") == ["corrupt", "later"], 10.0)
