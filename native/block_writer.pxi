@@ -2,6 +2,10 @@
 
 cdef bytes BLOCK_LAST = b"\xff" * BLOCK_KEY_MAX  # the LMDB key of the block that has no upper bound
 
+cdef enum:
+    SCATTERED_RUNS = 64
+    EVEN_PERCENT = 54
+
 
 def blocks_write(cursor, Entries puts not None, Entries deletes not None, tuple limits not None, correct):
     return _BlockWriter(cursor, puts, deletes, limits, correct).write()
@@ -15,6 +19,7 @@ cdef class _BlockWriter:
     cdef Entries puts, deletes
     cdef Py_ssize_t size, slice_puts, slice_bytes, run_blocks
     cdef Py_ssize_t put, delete  # how many of each have been applied
+    cdef Py_ssize_t runs  # of adjacent blocks that have been finished
     cdef list highs, held  # adjacent blocks that have yet to be stored, and their upper bounds
     cdef set stale  # LMDB keys that were read and have not been put again
     cdef list written
@@ -93,19 +98,19 @@ cdef class _BlockWriter:
         while True:
             stop = self.puts.reach(self.put, min(self.put + self.slice_puts, put_stop), self.slice_bytes)
             if stop >= put_stop:
-                return self.merge(put_stop, delete_stop)
+                return self.merge(put_stop, delete_stop, self.size)
             if stop <= self.put:
                 raise ValueError("a slice must hold an entry")
             last = block_bytes(item_at(self.puts, stop - 1).key)
-            self.merge(stop, entries_past(self.deletes, self.delete, last))
+            self.merge(stop, entries_past(self.deletes, self.delete, last), self.size)
             done = 0
             while done < len(self.held) - 1 and compare_keys(<bytes>self.highs[done], last) < 0:
                 done += 1
             self.store(done)
 
-    cdef int merge(self, Py_ssize_t put_stop, Py_ssize_t delete_stop) except -1:
+    cdef int merge(self, Py_ssize_t put_stop, Py_ssize_t delete_stop, Py_ssize_t size) except -1:
         cdef Entries packed = merged_blocks(
-            self.held, self.puts, self.deletes, (self.put, put_stop, self.delete, delete_stop), self.size
+            self.held, self.puts, self.deletes, (self.put, put_stop, self.delete, delete_stop), size
         )
         cdef Py_ssize_t number
         self.highs, self.held = [], []
@@ -116,10 +121,14 @@ cdef class _BlockWriter:
         return 0
 
     cdef int finish_run(self) except -1:
-        """Change and store the held blocks. A last one that is empty, or fits into the next, is merged with that."""
+        """Change and store the held blocks. A small last one is evened out, or merged with the next if it fits."""
         self.apply()
         cdef bytes bound = self.last_high(), last = self.held[len(self.held) - 1]
-        if bound and len(last) < self.size // 2:
+        cdef bint is_small = len(bound) > 0 and len(last) < self.size // 2
+        self.runs += 1
+        if is_small and self.runs > SCATTERED_RUNS and len(self.held) > 1 and len(last) >= self.size // 8:
+            self.even_out()
+        elif is_small:
             if not (self.cursor.set_key(bound) and self.cursor.next()):
                 raise ValueError(BLOCK_MISPLACED)
             self.read()
@@ -127,8 +136,14 @@ cdef class _BlockWriter:
                 self.store(len(self.held) - 1)
                 self.highs.append(self.high)
                 self.held.append(self.block)
-                self.merge(self.put, self.delete)
+                self.merge(self.put, self.delete, self.size)
         return self.store(len(self.held))
+
+    cdef int even_out(self) except -1:
+        """Repack the last two blocks into about equal ones."""
+        self.store(len(self.held) - 2)
+        cdef Py_ssize_t both = len(<bytes>self.held[0]) + len(<bytes>self.held[1])
+        return self.merge(self.put, self.delete, max(min(both * EVEN_PERCENT // 100, self.size), BLOCK_SIZE_MIN))
 
     cdef int store(self, Py_ssize_t count) except -1:
         """Put the first `count` held blocks."""

@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtsync.kernels import encode_row
+from crdtsync.kernels.pure.block_writer import SCATTERED_RUNS
 from crdtsync.kernels.pure.blocks import Block
 from tests.laws import implementations
 
@@ -78,11 +79,11 @@ class ListCursor:
 
 
 def write(
-    implementation: str, blocks: Pairs, puts: Pairs, deletes: list[bytes], most: int = 64
+    implementation: str, blocks: Pairs, puts: Pairs, deletes: list[bytes], most: int = 64, size: int = SIZE
 ) -> tuple[Pairs, list[bytes]]:
     """Return the blocks after `blocks_write`, by their LMDB keys, and the keys that it put."""
     cursor, changes = ListCursor(blocks), sorted_changes(implementation, puts, deletes)
-    written, stale = kernel(implementation, "blocks_write")(cursor, *changes, (SIZE, most, 4 * SIZE, most), bytes)
+    written, stale = kernel(implementation, "blocks_write")(cursor, *changes, (size, most, 4 * size, most), bytes)
     return [pair for pair in cursor.blocks if pair[0] not in stale], written
 
 
@@ -196,6 +197,20 @@ def test_both_writers_put_the_same_blocks(first: Pairs, second: Pairs, deletes: 
     blocks, written = results[0]
     assert results[0] == results[-1] and len(set(written)) == len(written)
     assert read_all("pure", blocks) == sorted(model.items())
+
+
+@pytest.mark.parametrize(("fields", "is_evened"), [(1, False), (6, True), (10, True)])
+def test_a_scattered_commit_splits_blocks_evenly_after_its_first_runs(fields: int, is_evened: bool) -> None:
+    size = 1024
+    first = [(b"key %05d" % number, bytes(50)) for number in range(0, 12000, 2)]
+    second = [(b"key %05d %d" % (number, at), bytes(20)) for number in range(1, 12000, 120) for at in range(fields)]
+    before, _ = write("pure", [], first, [], size=size)
+    results = [write(each, before, second, [], size=size) for each in implementations()]
+    blocks, written = results[0]
+    assert results[0] == results[-1] and len(set(written)) == len(written)
+    assert read_all("pure", blocks) == sorted(first + second)
+    last_small = max(key for key, block in blocks[:-1] if len(block) < size // 2)
+    assert (last_small < second[SCATTERED_RUNS * fields][0]) == is_evened
 
 
 @pytest.mark.parametrize("implementation", implementations())

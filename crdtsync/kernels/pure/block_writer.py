@@ -9,10 +9,13 @@ from bisect import bisect_left
 from collections.abc import Callable
 from typing import Any
 
-from crdtsync.kernels.pure.blocks import KEY_MAX, MISPLACED, Pair, block_head, blocks_merge
+from crdtsync.kernels.pure.blocks import KEY_MAX, MISPLACED, SIZE_MIN, Pair, block_head, blocks_merge
 from crdtsync.kernels.pure.entries import Entries
 
 LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper bound
+# Runs of adjacent blocks after which a commit counts as scattered. One with fewer may append, so blocks stay full.
+SCATTERED_RUNS = 64
+EVEN_PERCENT = 54  # of two blocks' bytes, the limit for each when they are evened out; above half, so that two suffice
 Correct = Callable[[bytes], bytes]  # returns what to read instead of a corrupt block
 
 
@@ -49,6 +52,7 @@ class _BlockWriter:
         self._cursor, self._puts, self._deletes, self._correct = cursor, puts, deletes, correct
         self._size, self._slice_puts, self._slice_bytes, self._run_blocks = limits
         self._put = self._delete = 0  # how many of each have been applied
+        self._runs = 0  # of adjacent blocks that have been finished
         self._held: list[Pair] = []  # adjacent blocks that have yet to be stored, with their upper bounds
         self._stale: set[bytes] = set()  # LMDB keys that were read and have not been put again
         self._written: list[bytes] = []
@@ -95,28 +99,42 @@ class _BlockWriter:
         most, size = self._slice_puts, self._slice_bytes
         while (stop := puts.reach(self._put, min(self._put + most, put_stop), size)) < put_stop:
             last = puts.key(stop - 1) or b""
-            self._merge(stop, deletes.after(last))
+            self._merge(stop, deletes.after(last), self._size)
             self._store(bisect_left(held, (last,), hi=len(held) - 1))
-        self._merge(put_stop, delete_stop)
+        self._merge(put_stop, delete_stop, self._size)
 
-    def _merge(self, put_stop: int, delete_stop: int) -> None:
+    def _merge(self, put_stop: int, delete_stop: int, size: int) -> None:
         blocks, spans = [block for _, block in self._held], (self._put, put_stop, self._delete, delete_stop)
-        self._held[:] = blocks_merge(blocks, self._puts, self._deletes, spans, self._size)
+        self._held[:] = blocks_merge(blocks, self._puts, self._deletes, spans, size)
         self._put, self._delete = put_stop, delete_stop
 
     def _finish_run(self) -> None:
-        """Change and store the held blocks. A last one that is empty, or fits into the next, is merged with that."""
+        """Change and store the held blocks. A small last one is evened out, or merged with the next if it fits."""
         self._apply()
         bound, last = self._held[-1]
-        if bound and len(last) < self._size // 2:
+        is_small = bool(bound) and len(last) < self._size // 2
+        self._runs += 1
+        if is_small and self._runs > SCATTERED_RUNS and len(self._held) > 1 and len(last) >= self._size // 8:
+            self._even_out()
+        elif is_small:
             if not (self._cursor.set_key(bound) and self._cursor.next()):
                 raise ValueError(MISPLACED)
             _, high, block = self._read()
             if len(last) + len(block) <= self._size or not block_head(last)[2]:
                 self._store(len(self._held) - 1)
                 self._held.append((high, block))
-                self._merge(self._put, self._delete)
+                self._merge(self._put, self._delete, self._size)
         self._store(len(self._held))
+
+    def _even_out(self) -> None:
+        """Repack the last two blocks into about equal ones.
+
+        LMDB stores a block of under half a page in its leaf. Many such blocks multiply the leaves, and a scattered
+        commit then copies one for nearly every block that it changes.
+        """
+        self._store(len(self._held) - 2)
+        both = sum(len(block) for _, block in self._held)
+        self._merge(self._put, self._delete, max(min(both * EVEN_PERCENT // 100, self._size), SIZE_MIN))
 
     def _store(self, count: int) -> None:
         """Put the first `count` held blocks."""
