@@ -21,6 +21,7 @@ from crdtsync.storage.table.kv import Changes, OrderedMap, Paging, Snapshot
 
 STEPS = 32  # a step copies about this fraction of the table, within the limits of `Paging`
 SAMPLE = 16  # entries from which the size of a span is estimated
+WIDEST = 4  # in a stretch that is not deferred, spans grow to this multiple, because estimating them takes time
 WORTHWHILE = 4  # a span is deferred if it copies this many times its own size; deferring writes it twice
 
 
@@ -75,16 +76,19 @@ def finish(table: OrderedMap, before_step: Callable[[], object]) -> None:
 def _spans(snapshot: Snapshot, changes: Changes, database: str, paging: Paging) -> Iterator[Span]:
     """Cut a database's changes into key ranges. All changes to one key share a span, and so keep their order."""
     both = changes.deletes[database], changes.puts[database]
-    starts = [0, 0]
+    starts, width = [0, 0], paging.span
     while left := [(entries, at) for entries, at in zip(both, starts, strict=True) if at < len(entries)]:
-        last = min(entries.key(min(at + paging.span, len(entries)) - 1) or b"" for entries, at in left)
+        last = min(entries.key(min(at + width, len(entries)) - 1) or b"" for entries, at in left)
         stops = [entries.after(last) for entries in both]
         deletes, puts = map(range, starts, stops)
         copied = _copied_per_change(snapshot, database, both, starts, last, paging) * (len(deletes) + len(puts))
         if copied and copied < WORTHWHILE * sum(map(_size, both, (deletes, puts))):
             copied = 0
+        if copied and width > paging.span:  # it could exceed a step
+            width = paging.span
+            continue
         yield Span(database, deletes, puts, copied)
-        starts = stops
+        starts, width = stops, paging.span if copied else min(2 * width, WIDEST * paging.span)
 
 
 def _copied_per_change(
