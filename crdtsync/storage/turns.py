@@ -14,7 +14,9 @@ from contextlib import contextmanager
 
 from crdtsync.kernels import Writer
 
-TURN_MAX = 0.25  # seconds after which the writers end a checkpoint's turn
+# Seconds after which the writers end a checkpoint's turn. They gain nothing by ending an ordinary one, of about 0.5 s:
+# they would fill the memory, and then stall for the rest of it and for the sync.
+TURN_MAX = 1.0
 POLL = 0.01  # seconds after which a writer notices the end of a turn that it was not told of
 
 
