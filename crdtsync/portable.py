@@ -18,6 +18,8 @@ from pathlib import Path
 PROC = Path("/proc")
 UNSUPPORTED = frozenset((errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY))
 FDATASYNC_IS_DURABLE = hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC")
+SYNC_FILE_RANGE_WRITE = 2
+_sync_file_range = getattr(ctypes.CDLL(None), "sync_file_range", None)  # only Linux has it
 
 
 def sync_data(fd: int) -> None:
@@ -71,6 +73,17 @@ def _sync_file_system(directory: str) -> None:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), directory)
     finally:
         os.close(fd)
+
+
+def start_writeback(fd: int) -> bool:
+    """Begin to write a file's changed pages, and return whether the system could. That makes nothing durable.
+
+    It does not wait for the result, so a failed write is still reported by the next sync.
+    """
+    if _sync_file_range is None:
+        return False
+    entire_file = ctypes.c_int64(0), ctypes.c_int64(0)
+    return not _sync_file_range(fd, *entire_file, SYNC_FILE_RANGE_WRITE)
 
 
 def try_allocate(fd: int, size: int) -> None:

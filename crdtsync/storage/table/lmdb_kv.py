@@ -37,6 +37,7 @@ from crdtsync.storage.table.lmdb_file import (
     system_fault,
     unreadable,
 )
+from crdtsync.storage.table.writeback import early_writeback
 from crdtsync.storage.turns import Turns
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
@@ -44,6 +45,7 @@ from crdtsync.storage.wal.mmap_disk import chown_to_parent
 Finder = Callable[[bytes], bytes | None]
 log = logging.getLogger("crdtsync.storage")
 LARGE_COMMIT = 10_000  # after a commit with more entries (at worst a page each), releasing memory is worthwhile
+WRITEBACK_FROM = 2000  # entries from which a commit may write enough pages to pay for a thread
 GROW_AT = 0.8  # the map is doubled when this fraction is in use, because even deletes need free pages
 # Seconds that a resize, and so every writer, waits for snapshots to close: normally, and when the map is full.
 GROW_SOON, GROW_NOW = 0.05, 1.0
@@ -241,7 +243,7 @@ class LmdbMap:
             if len(entries):
                 self._handle(PACKED.get(name, name))
         size = block_size(self._env)
-        with self._env.begin(write=True) as txn:
+        with contextlib.ExitStack() as committing, self._env.begin(write=True) as txn:
             for name in {**changes.deletes, **changes.puts}:
                 stored = PACKED.get(name, name)
                 handle = self._databases.get(stored)
@@ -263,6 +265,8 @@ class LmdbMap:
                 keys = self.corrections[name].rewrite(txn, self._databases.get(stored))
                 if keys and self.on_write is not None:
                     self.on_write(stored, keys)
+            if changes.entries() >= WRITEBACK_FROM:
+                committing.enter_context(early_writeback(self.path))
             if self.turns is not None:
                 self.turns.give()
         if self.turns is not None:
