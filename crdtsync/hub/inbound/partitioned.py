@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from crdtsync import errors
 from crdtsync.hub import state
@@ -11,6 +13,7 @@ from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.streams import PageReader
 from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.fetchers import is_shared, outlet_name
 from crdtsync.hub.partitions.inlet import Inlet
 from crdtsync.hub.partitions.parcels import Parcel
 from crdtsync.hub.pipeline import Pipeline
@@ -42,7 +45,7 @@ class ParcelReader(PageReader):
         assert partition is not None
         self._serial = self._store.rows.get(self._serial_key, 0)
         inlet = Inlet(lambda: (self._serial, self._store.rows.get(self._reached_key)))
-        with self._exchange.serving(partition, self._system, inlet):
+        with self._fetching(partition, worker), self._exchange.serving(partition, self._system, inlet):
             while not worker.stopping:
                 if (offer := inlet.take(WAKE)) is None:
                     continue
@@ -59,6 +62,16 @@ class ParcelReader(PageReader):
                     inlet.finish(worker.message_for(error))
                 else:
                     inlet.finish()
+
+    @contextmanager
+    def _fetching(self, partition: int, worker: Worker) -> Iterator[None]:
+        """If the stream is shared, this process reads a share of it meanwhile."""
+        if not is_shared(self._pipeline.config, self._system):
+            yield
+            return
+        exchange, name = self._exchange, outlet_name(self._system)
+        with exchange.fetchers.using(worker) as fetcher, exchange.serving_outlet(partition, name, fetcher):
+            yield
 
     def _take(self, parcel: Parcel, worker: Worker) -> None:
         page = parcel.page

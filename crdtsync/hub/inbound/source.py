@@ -12,6 +12,7 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.inbound.backfills import Backfills
+from crdtsync.hub.inbound.collected import CollectedReader
 from crdtsync.hub.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.inbound.inbox import InboxReader
 from crdtsync.hub.inbound.intake import Intake
@@ -21,6 +22,7 @@ from crdtsync.hub.inbound.streams import PageReader, Poller
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.fetchers import is_shared
 from crdtsync.hub.partitions.layout import partitioned_readers
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
@@ -63,6 +65,8 @@ class Source:
         if exchange is not None and pipeline.config.partition is not None:
             return ParcelReader(pipeline, system, self._intake, self._backfills, exchange)
         dispatcher = Dispatcher(pipeline, exchange, system, passed_on) if exchange and passed_on else None
+        if exchange and dispatcher and is_shared(pipeline.config, system):
+            return CollectedReader(pipeline, system, self._intake, self._backfills, dispatcher, exchange)
         return PageReader(pipeline, system, self._intake, self._backfills, methods, dispatcher)
 
     # -- for deliveries

@@ -14,4 +14,7 @@ The *main hub* has the whole entities, and reads the systems' streams.  Each par
 | `remote`     | the calls to those on another node                                         |
 | `strays`     | reports the records that services have written to the main hub's bucket    |
 | `dispatcher` | the main hub's side: divides a stream's pages, and knows when all are safe |
+| `fetchers`   | reads a process's share of a stream, as with a Kafka consumer group        |
+| `portions`   | one page of such a share, and its form between processes                   |
+| `collector`  | joins the portions into the main hub's stream, which keeps the position    |
 """

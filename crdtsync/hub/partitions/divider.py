@@ -34,6 +34,9 @@ class Divider:
         }
         self._shared = {flow.resource for flow in config.flows_of(system) if flow.inbound}
         self.partitions = max(splitter.partitions for splitter in self._splitters.values())
+        readers = [flow for flow in file.flows_of(system) if flow.inbound]
+        # Two processes divide alike if these are equal.
+        self.terms = sorted((routes[flow.name].fingerprint, file.entities[flow.entity].partitions) for flow in readers)
 
     def divide(self, page: Page) -> tuple[list[Event], list[list[Event]]]:
         """(the main hub's events, each partition's), all in their order."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.partitions.cuts import Cuts
+from crdtsync.hub.partitions.fetchers import Fetchers
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS, Inlet, Receiver
 from crdtsync.hub.partitions.remote import Address, Line, Outlet, RemoteInlet, RemoteOutlet, RemoteSeat, Terminal
 from crdtsync.hub.partitions.seat import Participant, Seat
@@ -33,6 +34,7 @@ class Exchange:
         self._node, self._bucket, self.cuts = node, config.hub.bucket, Cuts()
         self._name, self._timeout = f"hub/{config.hub.bucket}/exchange", config.hub.failover_after + WAIT_SECONDS
         self._terminals: dict[Address, Terminal] = {}
+        self.fetchers = Fetchers()
         self._answering = node.answer(self._name, self._answer)
 
     def close(self) -> None:

@@ -18,6 +18,8 @@ from crdtsync.hub.connectors.kafka import avro, decoding
 from crdtsync.hub.connectors.kafka.client import ClientSettings
 from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
+from crdtsync.hub.connectors.kafka.share_reader import SharedTopics
+from crdtsync.hub.connectors.shared_streams import SharedStream, SharesStream
 from crdtsync.hub.spec import Table
 from crdtsync.hub.tracing import context
 
@@ -25,7 +27,7 @@ HEADER_PREFIX = "x-debezium-"
 SCHEMAS_MAX = 1000  # whose translation is kept
 
 
-class Debezium(Connector):
+class Debezium(Connector, SharesStream):
     serves_partitions = True
 
     class Settings(ClientSettings, kw_only=True):
@@ -103,6 +105,13 @@ class Debezium(Connector):
 
     def stream(self, position: Any) -> Iterator[Page]:
         return self.reader.pages(self.settings.topics, position, self._decode)
+
+    def shared_stream(self) -> SharedStream | None:
+        settings = self.settings
+        if not settings.join_group:
+            return None
+        terms = [settings.outbox_table, settings.unavailable_value_placeholder]
+        return SharedTopics(settings, self.folder, settings.topics, self._decode, terms)
 
     def _decode(self, record: Record) -> list[Event]:
         try:

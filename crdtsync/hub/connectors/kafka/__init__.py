@@ -17,13 +17,15 @@ from crdtsync.hub.connectors.kafka import avro, decoding, encoding
 from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection
 from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
+from crdtsync.hub.connectors.kafka.share_reader import SharedTopics
+from crdtsync.hub.connectors.shared_streams import SharedStream, SharesStream
 from crdtsync.hub.spec import Flow, Table
 
 # Errors that are the fault of one message.
 REJECTIONS = {KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.RECORD_LIST_TOO_LARGE, KafkaError.INVALID_RECORD}
 
 
-class Kafka(Connector):
+class Kafka(Connector, SharesStream):
     serves_partitions = True
 
     class Settings(ClientSettings, kw_only=True):
@@ -86,8 +88,15 @@ class Kafka(Connector):
         return problems + [problem for encoder in self.encoders.values() for problem in encoder.problems()]
 
     def stream(self, position: Any) -> Iterator[Page]:
-        topics = sorted({flow.resource for flow in self.flows if flow.inbound})
-        return self.reader.pages(topics, position, self._decode)
+        return self.reader.pages(self._topics(), position, self._decode)
+
+    def shared_stream(self) -> SharedStream | None:
+        if not self.settings.join_group:
+            return None
+        return SharedTopics(self.settings, self.folder, self._topics(), self._decode)
+
+    def _topics(self) -> list[str]:
+        return sorted({flow.resource for flow in self.flows if flow.inbound})
 
     def _decode(self, record: Record) -> list[Event]:
         try:

@@ -35,7 +35,7 @@ class ClientSettings(Table, kw_only=True):
     password: Annotated[str, about("The SASL password.")] = ""
     insecure: Annotated[bool, about("Allows plaintext beyond loopback.")] = False
     group: Annotated[str, about("The `group.id`. Without `join_group` it matters only for ACLs.")] = DEFAULT_GROUP
-    join_group: Annotated[bool, about("Share the topics' partitions with the other hubs of `group`.")] = False
+    join_group: Annotated[bool, about("Share the topics' partitions among workers, or among hubs.")] = False
     start: Annotated[
         Literal["earliest", "latest"], about('`"latest"` skips what a topic holds when the hub first reads it.')
     ] = "earliest"

@@ -46,7 +46,9 @@ class Member:
         self.owned: set[Partition] = set()
         self._has_rebalanced = False
         self._waiting_since: float | None = None  # for the group's answer
-        self._consumer: Any = self._connection.open(Consumer, DEFAULTS, FIXED | {"group.id": settings.group})
+        refresh = min(max(settings.refresh, 5), 3600)  # the group gives out new partitions only once it sees them
+        defaults = DEFAULTS | {"topic.metadata.refresh.interval.ms": int(refresh * 1000)}
+        self._consumer: Any = self._connection.open(Consumer, defaults, FIXED | {"group.id": settings.group})
 
     def join(self, topics: Sequence[str]) -> None:
         self._waiting_since = time.monotonic()

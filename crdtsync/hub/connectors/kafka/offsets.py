@@ -64,3 +64,24 @@ def to_position(topics: dict[str, Topic]) -> dict[str, Any]:
         last = {partition: [cursor.offset - 1, cursor.checksum] for partition, cursor in cursors}
         position[IDENTITIES][name] = {"id": topic.id, "last": last}
     return position
+
+
+def shard_name(topic: str, partition: int) -> str:
+    return f"{topic}/{partition}"  # no topic has a slash
+
+
+def to_places(topics: dict[str, Topic]) -> dict[str, Any]:
+    """A position as `shared_streams.Places`.  With the topic's id, none fits a topic that is created again."""
+    return {
+        shard_name(name, partition): [topic.id, cursor.offset, cursor.version, cursor.checksum]
+        for name, topic in topics.items()
+        for partition, cursor in topic.cursors.items()
+    }
+
+
+def from_places(places: dict[str, Any]) -> dict[str, Topic]:
+    topics: dict[str, Topic] = {}
+    for shard, (id, *cursor) in places.items():
+        name, _, partition = shard.rpartition("/")
+        topics.setdefault(name, Topic(id)).cursors[int(partition)] = Cursor(*cursor)
+    return topics
