@@ -12,6 +12,7 @@ import pytest
 
 import crdtsync
 import crdtsync.hub
+from crdtsync.hub import state
 from crdtsync.hub.operations import actions, status
 from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
@@ -103,7 +104,8 @@ def topic(request, kafka, tmp_path):
             producer.list_topics("topic", timeout=30)
             yield stack.enter_context(closing(Topic(address, "topic", kind, tmp_path)))
         else:
-            yield stack.enter_context(closing(Topic(kafka.address, kafka.topic(partitions=SHARDS), kind, tmp_path)))
+            name = kafka.topic(f"{uuid.uuid4().hex}.public.items", SHARDS)
+            yield stack.enter_context(closing(Topic(kafka.address, name, kind, tmp_path)))
 
 
 class Cluster(ExitStack):
@@ -207,6 +209,30 @@ def test_two_nodes_that_both_take_every_partition_double_nothing(topic, systems,
         until(lambda: topic.has_arrived(cluster.changes()), SECONDS)
 
 
+def test_the_group_is_turned_on_and_off_and_start_counts_only_once(topic, systems, hub):
+    text = topic.file('type = "tests.hub.fakes:Log"', 'start = "latest"') + flow("b", "out", 'deliver = "changes"')
+    for key in KEYS:
+        topic.send(key, json.dumps({"id": key, "n": "skipped"}))
+    running = hub(text)
+    until(lambda: running.pipeline.state.rows.get(f"{state.POSITIONS}a/stream"), SECONDS)
+    for file in (text.replace("join_group = true", ""), text):
+        running.stop()
+        topic.send_round()
+        running = hub(file)
+        until(lambda: topic.has_arrived((each.key, each.data["n"]) for each in list(systems["b"].writes)), SECONDS)
+
+
+@pytest.mark.parametrize("topic", ["mock kafka"], indirect=True)
+def test_a_log_that_has_become_shorter_is_reported_and_read_from_its_beginning(topic, systems):
+    with Cluster(topic, systems["b"]) as cluster:
+        cluster.hub.stop()
+        cluster.store.rows.put(f"{state.POSITIONS}a/stream", {topic.name: {n: [50, 1.0] for n in range(SHARDS)}})
+        topic.send_round()
+        cluster.start_main()
+        until(lambda: topic.has_arrived(cluster.changes()), SECONDS)
+        processes.until(lambda: status.status(cluster.store)["dead_letters"] == SHARDS)
+
+
 def test_a_stranger_in_the_group_and_an_outage_show_in_the_status_and_lose_nothing(topic, systems, kafka):
     stranger = confluent_kafka.Consumer(
         {**topic.client, "group.id": topic.group, "partition.assignment.strategy": "cooperative-sticky"}
@@ -232,7 +258,7 @@ def test_a_stranger_in_the_group_and_an_outage_show_in_the_status_and_lose_nothi
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("topic", ["tansu kafka", "tansu debezium"], indirect=True)
-def test_real_workers_are_added_killed_and_removed_under_load(topic, kafka, tmp_path):
+def test_real_workers_are_added_killed_frozen_and_removed_under_load(topic, kafka, tmp_path):
     target, file, data = kafka.topic(), tmp_path / "hub.toml", tmp_path / "d"
     text = topic.file(f'type = "kafka"\nbootstrap_servers = "{kafka.address}"')
     file.write_text(text + flow("b", "out", f'resource = "{target}"\ndeliver = "changes"'))
@@ -243,7 +269,7 @@ def test_real_workers_are_added_killed_and_removed_under_load(topic, kafka, tmp_
     def changes():
         """A delivery that was cut short is repeated with the same id.  A change that was read twice has another."""
         for message in watcher.consume(10_000, 0.1):
-            row = json.loads(message.value())["after"]
+            row = json.loads(message.value())["new"]
             seen.setdefault(dict(message.headers())["crdtsync-id"], (row["id"], row["n"]))
         return seen.values()
 
@@ -257,6 +283,13 @@ def test_real_workers_are_added_killed_and_removed_under_load(topic, kafka, tmp_
             until_changes_flow()
             os.kill(child["pid"], signal.SIGKILL)
             node.wait_for("worker-2 is down.* killed by signal 9")
+            until_changes_flow()
+            frozen = processes.settled(data)[1]["pid"]
+            os.kill(frozen, signal.SIGSTOP)
+            try:
+                node.wait_for("stream/a failed.* has not answered in time")
+            finally:
+                os.kill(frozen, signal.SIGCONT)
             until_changes_flow()
             for workers in (3, 1):
                 assert len(processes.run(data, "workers", str(workers))["each"]) == workers
