@@ -20,7 +20,7 @@ from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Page, Unavailable
 from crdtsync.hub.connectors.shared_streams import Places
 from crdtsync.hub.partitions.divider import DividedPage
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.partitions.fetchers import Share, outlet_name
+from crdtsync.hub.partitions.fetchers import DividedStream, outlet_name
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.partitions.portions import Order, Portion
 from crdtsync.hub.partitions.remote import Outlet
@@ -30,7 +30,7 @@ from crdtsync.hub.worker import Worker
 def collected_pages(exchange: Exchange, position: Any, worker: Worker) -> Iterator[Page]:
     """In place of `Connector.stream`, once the dispatcher has attached all partitions.  Raises Unavailable."""
     pipeline, session = worker.pipeline, state.unique_id()
-    with closing(Share(pipeline.config, worker.system, pipeline.cipher)) as share:
+    with closing(DividedStream(pipeline.config, worker.system, pipeline.cipher)) as share:
         outlets: dict[str, Outlet] = {}
         greeting = ["attach", session, pipeline.state.node.name, share.terms]
         for number in range(share.divider.partitions):
@@ -47,7 +47,7 @@ def collected_pages(exchange: Exchange, position: Any, worker: Worker) -> Iterat
 class Collector:
     """Of one connection.  Close it."""
 
-    def __init__(self, share: Share, outlets: dict[str, Outlet], session: str, position: Any) -> None:
+    def __init__(self, share: DividedStream, outlets: dict[str, Outlet], session: str, position: Any) -> None:
         """`outlets` are the fetchers, by node."""
         self._stream, self._partitions = share.stream, share.divider.partitions
         self._places: Places = self._stream.places_of(position)  # it is replaced and never changed, as threads share it

@@ -41,7 +41,7 @@ def is_shared(config: HubConfig, system: str) -> bool:
         return isinstance(connector, SharesStream) and connector.shared_stream() is not None
 
 
-class Share:
+class DividedStream:
     """A system's shared stream and its divider, as one thread uses them.  It connects on first use.  Close it."""
 
     def __init__(self, config: HubConfig, system: str, cipher: Cipher | None) -> None:
@@ -86,7 +86,9 @@ class Fetchers:
         with self._lock:
             if system not in self._by_system:
                 node = worker.pipeline.state.node.name
-                self._by_system[system] = Fetcher(node, lambda: Share(config, system, cipher), worker.message_for)
+                self._by_system[system] = Fetcher(
+                    node, lambda: DividedStream(config, system, cipher), worker.message_for
+                )
             fetcher = self._by_system[system]
             self._users[system] += 1
         try:
@@ -103,7 +105,7 @@ class Fetchers:
 class Fetcher:
     """An `Outlet`.  Its thread does the reading, so that no call takes longer than WAIT_SECONDS."""
 
-    def __init__(self, node: str, new_share: Callable[[], Share], explain: Callable[[Exception], str]) -> None:
+    def __init__(self, node: str, new_share: Callable[[], DividedStream], explain: Callable[[Exception], str]) -> None:
         self._node, self._new_share, self._explain = node, new_share, explain
         with closing(new_share()) as share:
             self._terms = share.terms
@@ -184,9 +186,9 @@ class Fetcher:
 class _Reading:
     """A fetcher's connection.  It outlasts the main hub's sessions, so that those do not move any shards."""
 
-    def __init__(self, new_share: Callable[[], Share]) -> None:
+    def __init__(self, new_share: Callable[[], DividedStream]) -> None:
         self._new_share = new_share
-        self._share: Share | None = None
+        self._share: DividedStream | None = None
         self._portions: Iterator[Portion] = iter(())
         self._began: tuple[str, int] | None = None  # the session and the epoch of `_portions`
 

@@ -11,7 +11,7 @@ import crdtsync.hub
 from crdtsync.hub.connector import Backlog, Event, Gap, Unavailable
 from crdtsync.hub.partitions.collector import Collector
 from crdtsync.hub.partitions.divider import DividedPage
-from crdtsync.hub.partitions.fetchers import Fetcher, Share, is_shared
+from crdtsync.hub.partitions.fetchers import DividedStream, Fetcher, is_shared
 from crdtsync.hub.partitions.layout import main_part, part_of
 from crdtsync.hub.partitions.portions import Portion
 from tests.hub.helpers import flow, until
@@ -24,7 +24,7 @@ FILE = "[entities.item]\npartitions = 2\n" + SYSTEM + flow("a", "in", 'resource 
 
 def share(text=FILE):
     """It never connects."""
-    return Share(main_part(crdtsync.hub.parse(text)), "a", None)
+    return DividedStream(main_part(crdtsync.hub.parse(text)), "a", None)
 
 
 def place(offset):
@@ -129,7 +129,7 @@ def test_a_portion_crosses_processes_even_with_a_value_that_cannot_be_packed():
 def test_a_fetcher_serves_only_the_last_session_and_only_for_the_same_file():
     config = crdtsync.hub.parse(FILE)
     assert not is_shared(crdtsync.hub.parse(FILE.replace("join_group = true", "")), "a")
-    with closing(Fetcher("two", lambda: Share(part_of(config, 1), "a", None), str)) as fetcher:
+    with closing(Fetcher("two", lambda: DividedStream(part_of(config, 1), "a", None), str)) as fetcher:
         assert fetcher.read(["attach", "new", "one", share().terms]) == ["two"]
         with pytest.raises(Unavailable, match="another node reads"):
             fetcher.read(["fetch", "old", 0, {}])

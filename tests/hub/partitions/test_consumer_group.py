@@ -214,7 +214,8 @@ def test_the_group_is_turned_on_and_off_and_start_counts_only_once(topic, system
     for key in KEYS:
         topic.send(key, json.dumps({"id": key, "n": "skipped"}))
     running = hub(text)
-    until(lambda: running.pipeline.state.rows.get(f"{state.POSITIONS}a/stream"), SECONDS)
+    # Until it has its share: in Tansu, a member that leaves before the first assignment blocks its group.
+    until(lambda: running.workers().get("stream/a", {}).get("backlog"), SECONDS)
     for file in (text.replace("join_group = true", ""), text):
         running.stop()
         topic.send_round()
@@ -287,7 +288,7 @@ def test_real_workers_are_added_killed_frozen_and_removed_under_load(topic, kafk
             frozen = processes.settled(data)[1]["pid"]
             os.kill(frozen, signal.SIGSTOP)
             try:
-                node.wait_for("stream/a failed.* has not answered in time")
+                node.wait_for("stream/a failed.*(has not answered in time|ping timeout)")
             finally:
                 os.kill(frozen, signal.SIGCONT)
             until_changes_flow()
