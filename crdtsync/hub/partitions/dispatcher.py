@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import dataclasses
 import math
-import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Literal
@@ -28,7 +28,7 @@ from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.worker import WAKE, Worker
 
-PARCELS_AHEAD = 4  # that may wait for a partition while the stream is read on
+PARCELS_AHEAD = 12  # that may wait for a partition while the stream is read on
 PATIENCE_SECONDS = 10.0  # for which a partition may be starting or moving before that counts as a failure
 FINISHING_SECONDS = 1.5  # for which a hub that stops waits, so that all partitions have the same pages
 
@@ -158,7 +158,7 @@ class _Patience:
 
 
 class _Courier:
-    """A thread that hands one partition its parcels, in order."""
+    """A thread that hands one partition its parcels, in order.  Those that wait go together, which costs less."""
 
     def __init__(
         self, number: int, receiver: Receiver, session: str, serial: int, expected: int, report: Callable[[Stage], None]
@@ -167,7 +167,7 @@ class _Courier:
         self._number, self._receiver, self._session, self._report = number, receiver, session, report
         self.serial = max(serial, expected)  # of the last parcel that was sent
         self._has_lost_events = serial < expected
-        self._parcels: queue.SimpleQueue[Parcel | None] = queue.SimpleQueue()
+        self._parcels: deque[Parcel] = deque()  # that the thread has yet to take
         self._changed = threading.Condition()
         self._waiting = 0  # parcels that are not stored yet
         self._error: Exception | None = None
@@ -181,10 +181,11 @@ class _Courier:
             page.gaps, self._has_lost_events = [*page.gaps, Gap(reason)], False
         if page.events or page.gaps or page.rescan:
             self.serial = max(self.serial + 1, time.time_ns() // 1000)  # above those of a session that was cut short
+        self._report("sent")
         with self._changed:
             self._waiting += 1
-        self._report("sent")
-        self._parcels.put(Parcel(page, self.serial, read_until))
+            self._parcels.append(Parcel(page, self.serial, read_until))
+            self._changed.notify_all()
 
     def wait(self, patience: _Patience, *, until_empty: bool) -> None:
         """Until all parcels are stored, or there is room for another.  Raises Unavailable."""
@@ -196,20 +197,34 @@ class _Courier:
                 raise _about(self._number, self._error or Unavailable("The hub is stopping."))
 
     def stop(self) -> None:
-        self._is_stopped = True
-        self._parcels.put(None)
+        with self._changed:
+            self._is_stopped = True
+            self._changed.notify_all()
+
+    def _take(self) -> tuple[Parcel, int] | None:
+        """(the next parcels as one, their number), or None once it is stopped and has none."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._parcels or self._is_stopped)
+            if not self._parcels:
+                return None
+            parcel, count = self._parcels.popleft(), 1
+            while self._parcels and (joined := parcel.joined_with(self._parcels[0])) is not None:
+                self._parcels.popleft()
+                parcel, count = joined, count + 1
+            return parcel, count
 
     def _run(self) -> None:
-        while (parcel := self._parcels.get()) is not None:
+        for parcel, count in iter(self._take, None):
             try:
                 if self._error is None and not self._is_stopped:
                     self._hand_over(parcel)
             except Exception as error:
                 self._error = error
             is_doubtful = (self._error is not None or self._is_stopped) and bool(parcel.page.events)
-            self._report("dropped" if is_doubtful else "done")
+            for _ in range(count):
+                self._report("dropped" if is_doubtful else "done")
             with self._changed:
-                self._waiting -= 1
+                self._waiting -= count
                 self._changed.notify_all()
 
     def _hand_over(self, parcel: Parcel) -> None:

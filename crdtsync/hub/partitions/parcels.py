@@ -12,6 +12,7 @@ from crdtsync.hub.connector import Backlog, Event, Gap, Page
 from crdtsync.hub.packed import event_from_row, event_row
 
 UNPACKABLE = (TypeError, ValueError, RecursionError)  # what `codec.pack` raises
+JOINED_EVENTS_MAX = 4000
 
 
 @dataclass(slots=True)
@@ -19,6 +20,17 @@ class Parcel:
     page: Page
     serial: int  # of the last parcel with events or gaps that the partition has got, this one included
     read_until: float | None  # every change that the system made before this time is in it, or in an earlier one
+
+    def joined_with(self, later: Parcel) -> Parcel | None:
+        """One parcel that has the effect of both, or None if they must be stored one after the other."""
+        first, second = self.page, later.page
+        # An empty page says that the stream has caught up, and a gap belongs between two events.
+        are_plain = all(page.events and not (page.gaps or page.rescan) for page in (first, second))
+        if not are_plain or first.acknowledges or len(first.events) + len(second.events) > JOINED_EVENTS_MAX:
+            return None
+        blocked = first.blocked if second.blocked is None else second.blocked
+        page = dataclasses.replace(second, events=first.events + second.events, blocked=blocked)
+        return Parcel(page, later.serial, self.read_until if later.read_until is None else later.read_until)
 
     def as_row(self) -> dict[str, Any]:
         """For `codec.pack`.  The time becomes an age, since the clocks of two machines differ."""
