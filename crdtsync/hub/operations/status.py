@@ -60,6 +60,20 @@ def queue_sizes(store: State) -> Row:
     return {name: sum(1 for _ in store.bucket.keys(prefix)) for name, prefix in prefixes.items()}
 
 
+def partition_buckets(store: State) -> list[Row]:
+    """The bucket of each partition, and whether this node holds it.  It asks no other node."""
+    count = describe(store).partition_count if store.rows.get(state.CONFIG) else 0
+    buckets = [state.partition_bucket(store.name, number) for number in range(count)]
+    return [{"bucket": name, "held": _is_held(State(store.node, name))} for name in buckets]
+
+
+def _is_held(store: State) -> bool:
+    try:
+        return store.rows.get(state.CONFIG) is not None
+    except errors.BucketNotHeld:
+        return False
+
+
 def outbound_lags(store: State, hub: Description) -> dict[str, Lag]:
     """By flow, for those that have begun to deliver."""
     consumers, lags = {info.name: info for info in store.node.consumers(bucket=store.name)}, {}

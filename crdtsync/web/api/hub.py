@@ -107,12 +107,22 @@ def _seconds(since: datetime | None) -> float:
 
 @routes.get("/hub", VIEW_HUB)
 def hub_list(call: Call) -> dict[str, list[Row]]:
-    """List the cluster's hubs, each with its bucket and its numbers of open conflicts and dead letters."""
+    """List the cluster's hubs, each with its bucket and its numbers of open conflicts and dead letters.
+
+    The numbers leave out a hub's partitions. If it has any, `partitions` has the `bucket` of each, and whether it is
+    `held` by this node. Only then can the other routes be given that bucket.
+    """
     try:
         stores = operations.description.find_all(call.node)
     except ModuleNotFoundError:  # without the extra, this node can show no hub
         stores = []
-    return {"hubs": [{"bucket": store.name, **operations.status.queue_sizes(store)} for store in stores]}
+    return {"hubs": [_hub_row(store) for store in stores]}
+
+
+def _hub_row(store: State) -> Row:
+    row = {"bucket": store.name, **operations.status.queue_sizes(store)}
+    partitions = operations.status.partition_buckets(store)
+    return row | {"partitions": partitions} if partitions else row
 
 
 @routes.get("/hub/status", VIEW_HUB)

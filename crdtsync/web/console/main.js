@@ -45,7 +45,8 @@ async function context() {
   const may = (action) => !action || !user.access_control || user.actions.includes(action);
   if (user.access_control && !user.signed_in) return null;
   const { hubs } = may("hub.view") ? await get("hub") : { hubs: [] };
-  const hub = hubs.find((each) => each.bucket === route.query.bucket) ?? hubs[0];
+  const has = (each) => [each, ...(each.partitions ?? [])].some(({ bucket }) => bucket === route.query.bucket);
+  const hub = hubs.find(has) ?? hubs[0];
   if (hubs.length > 1) route.query.bucket ??= hub.bucket;
   if (!location.hash && !hub && !may(PAGES.overview.needs)) route.page = "keys";
   return { ...route, user, may, hubs, hub };

@@ -7,14 +7,15 @@ import { href } from "../router.js";
 import { bulkButton, selectionColumn } from "../selection.js";
 import { ago, ask, badge, card, dropdown, empty, field, filters, heading, pager, select, table, tabs, toast, value } from "../ui.js";
 import { CAUSES, conflict, deadline, subject } from "./conflict.js";
-import { queueFilters, recordName } from "./queues.js";
+import { inPartitions, queueFilters, recordName } from "./queues.js";
 
-export async function conflicts({ id, user, may, query }) {
+export async function conflicts({ id, user, may, query, hub }) {
   const { status = "open", cursor, bucket } = query;
   if (id) return conflict(id, bucket, { mayResolve: may("hub.operate"), audited: user.access_control && may("audit.read") });
   const wanted = { search: query.search, entity: query.entity, system: query.system, field: query.field, kind: query.kind };
-  const [{ items, cursor: next }, fields] = await Promise.all([
+  const [{ items, cursor: next }, fields, elsewhere] = await Promise.all([
     get("hub/conflicts", { ...wanted, status: status === "all" ? "" : status, cursor, bucket }), queueFilters(bucket),
+    inPartitions("conflicts", hub, bucket),
   ]);
   const open = status === "open", filtered = Object.values(wanted).some(Boolean);
   const bulk = open && may("hub.operate") && items.length > 0;
@@ -28,10 +29,13 @@ export async function conflicts({ id, user, may, query }) {
     open ? ["Opened", (row) => ago(row.time)] : ["Status", (row) => badge(row.status)],
     open ? ["Deadline", deadline] : ["Decided by", (row) => row.by || (row.winner && `policy ${row.policy}`)],
   ];
-  const nothing = open && !filtered ? empty("good", "No open conflicts", "Nothing is waiting for a decision.") : empty("conflicts", "No such conflicts");
+  const nothing = open && !filtered && !elsewhere
+    ? empty("good", "No open conflicts", "Nothing is waiting for a decision.")
+    : empty("conflicts", "No such conflicts");
   return [
     heading("Conflicts", "Edits that need a decision, by priority and deadline.",
       tabs("status", { "": "Open", resolved: "Resolved", merged: "Merged by policy", all: "All" })),
+    elsewhere,
     filters(fields, field("field", "Field"), select("kind", "Kind", ["", ...Object.keys(CAUSES)])),
     card(bulk ? "Open conflicts" : "", items.length ? table(columns, items, (row) => row.id) : nothing,
       bulk && bulkButton("Resolve selected", items, (rows) => resolveMany(rows, bucket))),

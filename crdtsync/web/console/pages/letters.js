@@ -9,7 +9,7 @@ import {
   action, ago, ask, back, badge, card, confirm, correlationLink, empty, facts, filters, heading, json, notice, pager, recordLink, table,
   tabs, toast,
 } from "../ui.js";
-import { queueFilters, recordName } from "./queues.js";
+import { inPartitions, queueFilters, recordName } from "./queues.js";
 import { editRecord } from "./record_editor.js";
 
 const KINDS = { event: "quarantined", delivery: "not delivered" };
@@ -18,9 +18,10 @@ const OUTCOMES = {
 };
 
 export async function letters({ id, may, query: { kind, flow, search, entity, system, cursor, bucket }, hub }) {
-  if (id) return detail(await get(`hub/dead-letters/${encodeURIComponent(id)}`, { bucket }), hub.bucket, may);
-  const [{ items, cursor: next }, fields] = await Promise.all([
+  if (id) return detail(await get(`hub/dead-letters/${encodeURIComponent(id)}`, { bucket }), bucket ?? hub.bucket, may);
+  const [{ items, cursor: next }, fields, elsewhere] = await Promise.all([
     get("hub/dead-letters", { kind, flow, search, entity, system, cursor, bucket }), queueFilters(bucket),
+    inPartitions("dead-letters", hub, bucket),
   ]);
   const bulk = may("hub.operate") && items.length > 0, ids = (rows) => rows.map((row) => row.id);
   const replayAll = async (rows) => {
@@ -29,7 +30,7 @@ export async function letters({ id, may, query: { kind, flow, search, entity, sy
   };
   const nothing = kind || flow || search || entity || system
     ? empty("search", "No dead letter matches")
-    : empty("good", "No dead letters", "Nothing here is waiting for a replay.");
+    : elsewhere ? empty("letters", "No dead letters in this list") : empty("good", "No dead letters", "Nothing here is waiting for a replay.");
   const columns = [
     ...(bulk ? [selectionColumn((row) => (row.key ? `${row.entity}:${row.key}` : row.id))] : []),
     ["Reason", (row) => h("a", { href: href("dead-letters", row.id, { bucket }) }, row.reason), "wide"],
@@ -44,6 +45,7 @@ export async function letters({ id, may, query: { kind, flow, search, entity, sy
     heading("Dead letters", ["Events that could not be read, and writes that a system refused. ",
       flow && ["Only ", h("span.mono", flow), ". ", h("a", { href: withQuery({ flow: "" }) }, "Show all")]],
       tabs("kind", { "": "All", event: "Quarantine", delivery: "Deliveries" })),
+    elsewhere,
     filters(fields),
     card(bulk ? "Waiting" : "", items.length ? table(columns, items, (row) => row.id) : nothing,
       bulk && h("div.tools",
