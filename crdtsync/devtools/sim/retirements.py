@@ -34,7 +34,7 @@ def record_marker_events(node: SimReplica, checkers: Checkers) -> None:
 def not_shrunk(node: SimReplica, bucket: str, checkers: Checkers, running: set[int], retire_after: int) -> str:
     """Return "" if a bucket's version vector and counters have no more entries than retirement leaves, else which has.
 
-    `running` are the actors of the running processes. `Checkers.agreed` judges the tombstones that an edge node keeps.
+    `running` are the actors of the running processes.
     """
     markers, listed = checkers.history(bucket).retirements.keys(), node.store.buckets.clock(bucket).keys()
     if len(ended := listed - running - markers) >= (1 if listed & markers else retire_after):
@@ -45,7 +45,6 @@ def not_shrunk(node: SimReplica, bucket: str, checkers: Checkers, running: set[i
         counter_of(row_name(key, image, node.actor_id))
         for key, image in node.rows(bucket)
         if kernels.row_kind(image) == kernels.CELL and node.actor_id(kernels.row_cell(image)[0]) not in listed
-        if not (node.edge and kernels.row_dead(image))
     )
     for counter, cells in retired.items():
         if cells > 1:
