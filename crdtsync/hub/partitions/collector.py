@@ -30,26 +30,26 @@ from crdtsync.hub.worker import Worker
 def collected_pages(exchange: Exchange, position: Any, worker: Worker) -> Iterator[Page]:
     """In place of `Connector.stream`, once the dispatcher has attached all partitions.  Raises Unavailable."""
     pipeline, session = worker.pipeline, state.unique_id()
-    with closing(DividedStream(pipeline.config, worker.system, pipeline.cipher)) as share:
+    with closing(DividedStream(pipeline.config, worker.system, pipeline.cipher)) as divided:
         outlets: dict[str, Outlet] = {}
-        greeting = ["attach", session, pipeline.state.node.name, share.terms]
-        for number in range(share.divider.partitions):
+        greeting = ["attach", session, pipeline.state.node.name, divided.terms]
+        for number in range(divided.divider.partitions):
             try:
                 outlet, answer = exchange.find_outlet(number, outlet_name(worker.system), greeting)
             except Unavailable as error:
                 raise Unavailable(f"The process of partition {number} does not read its share. {error}") from None
             assert answer is not None
             outlets.setdefault(answer[0], outlet)
-        with closing(Collector(share, outlets, session, position)) as collector:
+        with closing(Collector(divided, outlets, session, position)) as collector:
             yield from collector.pages(worker)
 
 
 class Collector:
     """Of one connection.  Close it."""
 
-    def __init__(self, share: DividedStream, outlets: dict[str, Outlet], session: str, position: Any) -> None:
+    def __init__(self, divided: DividedStream, outlets: dict[str, Outlet], session: str, position: Any) -> None:
         """`outlets` are the fetchers, by node."""
-        self._stream, self._partitions = share.stream, share.divider.partitions
+        self._stream, self._partitions = divided.stream, divided.divider.partitions
         self._places: Places = self._stream.places_of(position)  # it is replaced and never changed, as threads share it
         self._epoch = 0
         self._progress = _Progress(list(outlets))

@@ -202,7 +202,7 @@ class _Courier:
             self._changed.notify_all()
 
     def _take(self) -> tuple[Parcel, int] | None:
-        """(the next parcels as one, their number), or None once it is stopped and has none."""
+        """Wait for parcels, and return them joined, with their number.  None once it is stopped and has none."""
         with self._changed:
             self._changed.wait_for(lambda: self._parcels or self._is_stopped)
             if not self._parcels:

@@ -105,10 +105,12 @@ class Fetchers:
 class Fetcher:
     """An `Outlet`.  Its thread does the reading, so that no call takes longer than WAIT_SECONDS."""
 
-    def __init__(self, node: str, new_share: Callable[[], DividedStream], explain: Callable[[Exception], str]) -> None:
-        self._node, self._new_share, self._explain = node, new_share, explain
-        with closing(new_share()) as share:
-            self._terms = share.terms
+    def __init__(
+        self, node: str, new_divided: Callable[[], DividedStream], explain: Callable[[Exception], str]
+    ) -> None:
+        self._node, self._new_divided, self._explain = node, new_divided, explain
+        with closing(new_divided()) as divided:
+            self._terms = divided.terms
         self._changed = threading.Condition()
         self._session, self._is_remote = "", False  # of the main hub's connection
         self._order: Order | None = None  # until its answer is taken
@@ -156,7 +158,7 @@ class Fetcher:
         self._thread.join(LEAVING_SECONDS)
 
     def _run(self) -> None:
-        reading = _Reading(self._new_share)
+        reading = _Reading(self._new_divided)
         while (task := self._next_task()) is not None:
             session, order, is_remote = task
             answer: Portion | bytes | Unavailable
@@ -186,24 +188,24 @@ class Fetcher:
 class _Reading:
     """A fetcher's connection.  It outlasts the main hub's sessions, so that those do not move any shards."""
 
-    def __init__(self, new_share: Callable[[], DividedStream]) -> None:
-        self._new_share = new_share
-        self._share: DividedStream | None = None
+    def __init__(self, new_divided: Callable[[], DividedStream]) -> None:
+        self._new_divided = new_divided
+        self._divided: DividedStream | None = None
         self._portions: Iterator[Portion] = iter(())
         self._began: tuple[str, int] | None = None  # the session and the epoch of `_portions`
 
     def next_portion(self, session: str, order: Order) -> Portion:
-        self._share = self._share or self._new_share()
+        self._divided = self._divided or self._new_divided()
         if self._began == (session, order.epoch):
-            self._share.stream.note_stored(order.stored)
+            self._divided.stream.note_stored(order.stored)
         else:
-            self._began, self._portions = (session, order.epoch), self._share.portions(order)
+            self._began, self._portions = (session, order.epoch), self._divided.portions(order)
         return next(self._portions)
 
     def disconnect(self) -> None:
-        share, self._share, self._began = self._share, None, None
+        divided, self._divided, self._began = self._divided, None, None
         try:
-            if share is not None:
-                share.close()
+            if divided is not None:
+                divided.close()
         except Exception as error:
             log.debug("A fetcher failed to disconnect: %s", type(error).__name__)

@@ -12,7 +12,7 @@ from crdtsync.hub.connector import Backlog, Event, Gap, Page
 from crdtsync.hub.packed import event_from_row, event_row
 
 UNPACKABLE = (TypeError, ValueError, RecursionError)  # what `codec.pack` raises
-JOINED_EVENTS_MAX = 4000
+JOINED_EVENTS_MAX = 4000  # in a parcel that is joined from several
 
 
 @dataclass(slots=True)

@@ -139,7 +139,8 @@ class Heartbeats:
         if whole or not before or leased is not None or before_leased is not None:
             return BucketClocks(bucket, clock, synced, whole=True, leased=leased)
         new, new_synced = missing(before, clock), missing(before_synced, synced)
-        if not new and not new_synced:  # a retirement has only shortened them; no entries would mean corrupt rows
+        # A retirement can shorten the vectors without adding to them. Peers would read an empty change as corrupt rows.
+        if not new and not new_synced:
             return BucketClocks(bucket, clock, synced, whole=True)
         return BucketClocks(bucket, new, new_synced, whole=False)
 
