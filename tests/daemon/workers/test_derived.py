@@ -2,14 +2,13 @@
 
 import os
 import signal
-import threading
-from contextlib import contextmanager
 
 import pytest
 
 from tests.cli.running import call, started
 from tests.daemon.workers.test_processes import hub_state, run, settled, shares, until
 from tests.hub.derived.warehouse import QUERIES, Warehouse
+from tests.hub.repeating import repeating
 
 pytestmark = pytest.mark.long
 AUDIT = """
@@ -19,23 +18,6 @@ CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON kept FOR EACH ROW EXECUT
 """
 
 
-@contextmanager
-def load(warehouse):
-    stopping = threading.Event()
-
-    def transact():
-        while not stopping.wait(0.05):
-            warehouse.transact()
-
-    thread = threading.Thread(target=transact)
-    thread.start()
-    try:
-        yield
-    finally:
-        stopping.set()
-        thread.join()
-
-
 def test_results_equal_the_databases_while_workers_are_killed_added_and_removed(database, tmp_path):
     warehouse, file, data = Warehouse(database("postgres"), database("postgres")), tmp_path / "hub.toml", tmp_path / "d"
     warehouse.target.run(AUDIT)
@@ -43,7 +25,7 @@ def test_results_equal_the_databases_while_workers_are_killed_added_and_removed(
     with started(data, "--hub", str(file), "--workers", "2") as node:
         _, child = settled(data)
         until(warehouse.is_right)
-        with load(warehouse):
+        with repeating(warehouse.transact, 0.05):
             os.kill(child["pid"], signal.SIGSTOP)
             until(
                 lambda: "page is not kept current" in call("hub", "status", "--node", str(data), "--timeout", "2").out
@@ -52,7 +34,7 @@ def test_results_equal_the_databases_while_workers_are_killed_added_and_removed(
             node.wait_for("worker-2 is down.* killed by signal 9")
         until(warehouse.is_right)
         for count, expected in ((3, [1, 1, 2]), (2, [2, 2])):
-            with load(warehouse):
+            with repeating(warehouse.transact, 0.05):
                 assert shares(run(data, "workers", str(count))["each"]) == expected
             until(warehouse.is_right)
         for name in QUERIES:

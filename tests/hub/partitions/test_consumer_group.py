@@ -3,10 +3,9 @@
 import json
 import os
 import signal
-import threading
 import uuid
 from collections import Counter, defaultdict
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -22,6 +21,7 @@ from tests.hub.connectors.messaging import RETRY_SOON
 from tests.hub.connectors.test_debezium import envelope
 from tests.hub.connectors.test_kafka import mock_cluster
 from tests.hub.helpers import flow
+from tests.hub.repeating import repeating
 from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
 from tests.system.integration.waiting import until
 
@@ -67,21 +67,8 @@ class Topic:
             self.send(key, json.dumps(change if self.kind == "debezium" else row))
         self.rounds += 1
 
-    @contextmanager
     def load(self):
-        stopping = threading.Event()
-
-        def send_rounds():
-            while not stopping.wait(0.2):
-                self.send_round()
-
-        thread = threading.Thread(target=send_rounds)
-        thread.start()
-        try:
-            yield
-        finally:
-            stopping.set()
-            thread.join()
+        return repeating(self.send_round, 0.2)
 
     def has_arrived(self, changes, rounds=None):
         """Whether the (key, n) pairs are all that was sent, or at least so many rounds.  None is ever out of turn."""
