@@ -50,6 +50,7 @@ class Cluster(NamedTuple):
 
     members: frozenset[str]  # this node included
     reachable: frozenset[str]
+    holders: frozenset[str]  # also those that load or drop it: the end of a drop can leave rights stranded
 
 
 class Agenda:
@@ -190,9 +191,11 @@ class Escrow:
         return Placement(self._store.identity.members())
 
     def _cluster(self, bucket: str) -> Cluster:
-        members, engine = frozenset(self._placement().ready_holders(bucket)) | {self._store.node}, self._local.engine
+        placement, engine = self._placement(), self._local.engine
+        members = frozenset(placement.ready_holders(bucket)) | {self._store.node}
         peers = {} if engine is None else dict(engine.ctx.peers)
-        return Cluster(members, members & {name for name, peer in peers.items() if peer.link is not None})
+        linked = {name for name, peer in peers.items() if peer.link is not None}
+        return Cluster(members, members & linked, frozenset(placement.holders(bucket)))
 
     def _timers(self, bucket: Bucket, agenda: Agenda) -> list[tuple[int, bytes]]:
         if agenda.timers is None:
@@ -234,7 +237,7 @@ class Escrow:
         """Warn once about rights that reached a member while it was dropping the bucket."""
         placement = self._placement()
         others = [name for name, held in accounts.rights.items() if held > 0 and name not in cluster.members]
-        names = [name for name in others if name in placement.holdings and not placement.holds(name, bucket)]
+        names = [name for name in others if name in placement.holdings and name not in cluster.holders]
         if not names:
             agenda.stranded.discard(place.prefix)
         elif place.prefix not in agenda.stranded:
