@@ -413,12 +413,27 @@ def test_a_register_of_a_lost_server_is_lifted_like_an_own_one() -> None:
 def test_rows_of_other_nodes_are_replayed_without_writing_to_a_read_only_bucket() -> None:
     edge, server = pair()
     other = Machine("other", edge.time)
-    other.write(set_register, "r", "relayed")
+    other.write(add, "s", "relayed")
     sync(edge, other)
     expire(server)
     edge.store.replay.begin(BUCKET, read_only=True)
     refetch(edge, server)
     assert edge.contents() == other.contents() and edge.store.identity.actor() == 0
+
+
+@pytest.mark.parametrize("has_own_write", [False, True])
+def test_a_read_only_edge_gives_up_a_lost_write_that_may_be_deleted_unless_it_has_its_own(has_own_write: bool) -> None:
+    edge, server = pair()
+    other = Machine("other", edge.time)
+    other.write(set_register, "temporary", "lost")
+    sync(edge, other)
+    if has_own_write:
+        edge.write(add, "s", "unsent")
+    before = edge.contents()
+    expire(server)
+    edge.store.replay.begin(BUCKET, read_only=True)
+    refetch(edge, server)
+    assert (edge.contents(), edge.rescued()) == ((before, set()) if has_own_write else ({}, {b"temporary"}))
 
 
 # -- folds

@@ -356,19 +356,8 @@ class Checkers:
             return
         found = row_meaning(image, node.actor_id) if image is not None else None
         expected = self.history(bucket).expected(row, clock)
-        if found == expected or (expected is None and self._is_unsendable(node, bucket, image)):
-            return
-        if not self.history(bucket).outlives_lost_deletion(row, found, clock):
+        if found != expected and not self.history(bucket).outlives_lost_deletion(row, found, clock):
             raise Violation(f"meaning: {bucket} at {node.name}: row {row!r} is {found}, should be {expected}")
-
-    def _is_unsendable(self, node: SimReplica, bucket: str, image: bytes | None) -> bool:
-        """Return whether a read-only edge node shows a register write that the servers lost, and may have deleted."""
-        if image is None or node.role is None or node.may_write(bucket) or kernels.row_kind(image) != kernels.LATEST:
-            return False
-        stamp, index, seq, _, _ = kernels.row_latest(image)
-        servers = (other for other in node.others() if other.up and not other.edge and other.wants(bucket))
-        lacking = any(server.clock(bucket).get(node.actor_id(index), 0) < seq for server in servers)
-        return lacking and stamp <= node.store.buckets.stamp_floor(bucket)
 
     def _check_quarantine(self, node: SimReplica) -> None:
         """Check that a quarantined row is explained by an injected bit flip."""

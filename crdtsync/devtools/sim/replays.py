@@ -29,11 +29,18 @@ class ReplayRecorder:
     def __init__(self, node: SimReplica, checkers: Checkers) -> None:
         self._node, self._checkers = node, checkers
         self._transact, self._write_rescue_file = node.store.writes.transact, node.store.resync.write_rescue_file
+        self._begin_resync = node.store.resync.begin
 
     def attach(self) -> None:
-        """Intercept the store's writes and rescue files."""
+        """Intercept the store's writes, rescue files and full resyncs."""
         store: Any = self._node.store
         store.writes.transact, store.resync.write_rescue_file = self.transact, self.write_rescue_file
+        store.resync.begin = self.begin_resync
+
+    def begin_resync(self, bucket: str) -> None:
+        """Record the old state at once, because a replay that becomes a full resync ends within the same step."""
+        self._begin_resync(bucket)
+        self._node.resync_started(self._node.note_marks())
 
     def transact(self, bucket: str, ops: Callable[[Any], Any], wait: bool = True, **options: bool) -> Any:
         """Record a transaction of the replay. Clients pass no options, and `SimNode` records their writes."""

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.datatypes import retirement
 from crdtsync.errors import InvariantViolated
-from crdtsync.kernels import CELL, part_rows, row_cell
+from crdtsync.kernels import CELL, LATEST, part_rows, row_cell, row_latest
 from crdtsync.rows.keys import AFTER_SYSTEM
 from crdtsync.rows.packed import PackedRows
 from crdtsync.storage.bucket import Bucket
@@ -155,6 +155,20 @@ class Replay:
             known = core.actors.to_indexes(self._catalog.expand(bucket, target, None, staged))
             retired = core.actors.to_indexes(join(listed, self._catalog.retired(bucket).implied))
             return any(is_late_reset(image, known, retired) for _, image in held.rows_beyond(known))
+
+    def must_replace(self, held: Bucket, known: Clock, stamp_floor: int) -> bool:
+        """Return whether a read-only bucket has a register write beyond `known` that a collected deletion may beat.
+
+        RULE: only a restamp decides such a write, and this node can send none. It takes the server's copy instead,
+        unless it has unsent writes of its own. `known` is {actor index: seq}. The caller holds the lock.
+        """
+        if not (held.staged and held.staged.get("read_only")):
+            return False
+        unsent = (self._core.actors.ids[actor] for actor, seq in held.clock.items() if seq > known.get(actor, 0))
+        if self._core.node in map(self._identity.node_of, unsent):
+            return False
+        writes = (row_latest(image) for _, image in held.rows_beyond(known) if image[0] == LATEST)
+        return any(value is not None and stamp <= stamp_floor for stamp, _, _, value, _ in writes)
 
     def forget(self, bucket: str) -> None:
         """Remove the notes of a bucket that has been dropped."""

@@ -92,7 +92,7 @@ class SnapshotInstaller:
         try:
             if is_replaying(self._staging.hidden(bucket)):
                 raise BadTransfer("The staged snapshot is left from a replay that failed, and must be sent again.")
-            if self._can_replay(bucket, target, staged):
+            if self._choose_replay(bucket, target, staged, stamp_floor):
                 return self._replace_replaying(bucket, staged, target, floor, stamp_floor)
             with core.errors:
                 hidden = self._staging.hidden(bucket) or self._staging.begin(bucket, {}, NOTHING)
@@ -160,15 +160,22 @@ class SnapshotInstaller:
         self._announce(hidden, {})
         return ApplyResult(rows=hidden.count(), rescued=rescued)
 
-    def _can_replay(self, bucket: str, target: Clock, staged: Sequence[Any]) -> bool:
-        """Return whether a bucket is marked for a replay, and none of its unsent events is in a quarantined row."""
+    def _choose_replay(self, bucket: str, target: Clock, staged: Sequence[Any], stamp_floor: int) -> bool:
+        """Return whether a bucket is marked for a replay, and its unsent rows can be read and joined.
+
+        If they can be read but not joined, the mark becomes that of a full resync.
+        """
         core = self._core
         with core.lock, core.errors:
             live = core.named.get(bucket)
             if live is None or not is_replaying(live):
                 return False
             known = core.actors.to_indexes(self._catalog.expand(bucket, target, None, staged))
-            return _is_unsent_readable(live, known)
+            if not _is_unsent_readable(live, known):
+                return False
+            if self._replay.must_replace(live, known, stamp_floor):
+                self._resync.begin(bucket)
+            return is_replaying(live)
 
     def _replace_replaying(
         self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int
