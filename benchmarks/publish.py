@@ -40,8 +40,8 @@ def headlines(runs: Sequence[Run]) -> str:
         if row := ratios.get(name):
             rate, ratio = table.quantity(row.figure, ""), table.quantity(row.ratio, "")
             lines.append(f"| {what} | {rate} | {peer} | **{ratio}** |")
-    missed = [row.target.id for row in rows if row.met == "no"]
-    outcome = f"**{len(missed)} of the {len(rows)} judged goals are not met** ({table.ids(missed)})."
+    missed = sum(row.met == "no" for row in rows)
+    outcome = f"**{missed} of the {len(rows)} judged goals are not met.**"
     return "\n\n".join([BEGIN, "\n".join(lines), outcome if missed else f"All {len(rows)} judged goals are met.", END])
 
 
