@@ -1,8 +1,8 @@
 """The background job of bounded counters: it moves rights between members and expires reservations.
 
 datatypes/rights.py has the rules; this module schedules them. A counter is checked after a local operation, when
-another member's request changes, and during a walk over all counters. A fast walk runs when the reachable members
-change. A slow one runs after any change to the bucket, and also finds overdrafts.
+another member's request changes, and during a walk over all counters. A fast walk runs when the bucket's holders
+or their links change. A slow one runs after any change to the bucket, and also finds overdrafts.
 
 Only the members that hold a bucket have rights to its counters. An edge node has none: it may vanish at any time, and
 nobody could tell whether it will still spend them.
@@ -48,7 +48,7 @@ SLOW_WALK = 0.5  # s between two steps of the slow walk
 class Cluster(NamedTuple):
     """The members that hold a bucket, as this node sees them."""
 
-    members: frozenset[str]  # this node included
+    members: frozenset[str]  # those that serve it, and this node
     reachable: frozenset[str]
     holders: frozenset[str]  # also those that load or drop it: the end of a drop can leave rights stranded
 

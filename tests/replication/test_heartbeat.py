@@ -90,6 +90,7 @@ def test_vector_that_has_only_become_shorter_is_not_taken_for_corrupt_rows() -> 
     link = nodes[0].engine.ctx.ready_links()[0]
     clock, synced, leased = link.sent_clocks["default"]
     retired = {12345: 1}
-    link.sent_clocks["default"], link.announcements = (clock | retired, synced | retired, leased), 1
+    link.sent_clocks["default"] = clock | retired, synced | retired, leased
+    link.announcements = 1  # so that the next heartbeat is not a complete one
     cluster.run(2 * nodes[0].config.heartbeat_interval)
     assert link.sent_clocks["default"][0] == clock and not nodes[1].engine.ctx.peers["n0"].silent

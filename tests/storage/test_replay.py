@@ -421,19 +421,37 @@ def test_rows_of_other_nodes_are_replayed_without_writing_to_a_read_only_bucket(
     assert edge.contents() == other.contents() and edge.store.identity.actor() == 0
 
 
-@pytest.mark.parametrize("has_own_write", [False, True])
-def test_a_read_only_edge_gives_up_a_lost_write_that_may_be_deleted_unless_it_has_its_own(has_own_write: bool) -> None:
+def test_a_read_only_edge_gives_up_another_nodes_lost_write_that_may_be_deleted() -> None:
     edge, server = pair()
     other = Machine("other", edge.time)
     other.write(set_register, "temporary", "lost")
     sync(edge, other)
-    if has_own_write:
-        edge.write(add, "s", "unsent")
-    before = edge.contents()
+    edge.write(add, "s", "unsent")
     expire(server)
     edge.store.replay.begin(BUCKET, read_only=True)
     refetch(edge, server)
-    assert (edge.contents(), edge.rescued()) == ((before, set()) if has_own_write else ({}, {b"temporary"}))
+    assert edge.contents() == {} and edge.rescued() == {b"temporary", b"s"}
+
+
+def test_an_edge_that_has_lost_the_right_to_write_keeps_its_own_register_write() -> None:
+    edge, server = pair()
+    edge.write(set_register, "r", "unsent")
+    expire(server)
+    edge.store.replay.begin(BUCKET, read_only=True)
+    refetch(edge, server)
+    assert edge.contents() == {register("r"): values.encode("unsent")} and not edge.rescued()
+
+
+def test_a_read_only_edge_with_a_lost_write_refuses_a_copy_that_is_behind_its_horizon() -> None:
+    edge, server = pair()
+    other = Machine("other", edge.time)
+    other.write(set_register, "r", "lost")
+    expire(other)
+    sync(edge, other)
+    expire(server)
+    edge.store.replay.begin(BUCKET, read_only=True)
+    with pytest.raises(BadTransfer):
+        refetch(edge, server)
 
 
 # -- folds

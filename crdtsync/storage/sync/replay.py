@@ -157,18 +157,17 @@ class Replay:
             return any(is_late_reset(image, known, retired) for _, image in held.rows_beyond(known))
 
     def must_replace(self, held: Bucket, known: Clock, stamp_floor: int) -> bool:
-        """Return whether a read-only bucket has a register write beyond `known` that a collected deletion may beat.
+        """Return whether a read-only bucket has another node's unsent write that a collected deletion may beat.
 
-        RULE: only a restamp decides such a write, and this node can send none. It takes the server's copy instead,
-        unless it has unsent writes of its own. `known` is {actor index: seq}. The caller holds the lock.
+        RULE: only a restamp decides such a write, and this node writes none for others. It takes the server's copy
+        instead. `known` is {actor index: seq}. The caller holds the lock.
         """
         if not (held.staged and held.staged.get("read_only")):
             return False
-        unsent = (self._core.actors.ids[actor] for actor, seq in held.clock.items() if seq > known.get(actor, 0))
-        if self._core.node in map(self._identity.node_of, unsent):
-            return False
         writes = (row_latest(image) for _, image in held.rows_beyond(known) if image[0] == LATEST)
-        return any(value is not None and stamp <= stamp_floor for stamp, _, _, value, _ in writes)
+        writers = {actor for stamp, actor, _, value, _ in writes if value is not None and stamp <= stamp_floor}
+        # An actor without a name is likely a server's. If it is this node's, the rescue file gets its writes.
+        return any(self._identity.node_of(self._core.actors.ids[actor]) != self._core.node for actor in writers)
 
     def forget(self, bucket: str) -> None:
         """Remove the notes of a bucket that has been dropped."""

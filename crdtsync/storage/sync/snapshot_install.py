@@ -85,7 +85,7 @@ class SnapshotInstaller:
 
         `covered` ({actor id: seq}) is what the sender has on disk. Local rows beyond it go to a rescue file, except for
         quarantined ones, which cannot be read. A bucket that is marked for a replay keeps its rows beyond `target`
-        instead. Raises what `finish` raises.
+        instead, if they can be read and joined. Raises what `finish` raises.
         """
         core = self._core
         core.wal.check_usable()
@@ -173,9 +173,11 @@ class SnapshotInstaller:
             known = core.actors.to_indexes(self._catalog.expand(bucket, target, None, staged))
             if not _is_unsent_readable(live, known):
                 return False
-            if self._replay.must_replace(live, known, stamp_floor):
+            # A copy that is behind this node's horizon is left to the replay, which refuses it.
+            if covers(known, live.floor) and self._replay.must_replace(live, known, stamp_floor):
                 self._resync.begin(bucket)
-            return is_replaying(live)
+                return False
+            return True
 
     def _replace_replaying(
         self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int
