@@ -78,7 +78,8 @@ class SimReplica:
         """Record what the next incarnation must recover: after a power cut, only what was synced."""
         self.promised = {}
         self.was_resyncing = set(filter(self.is_replacing, self.buckets()))
-        self.was_dropping = {bucket for bucket in self.buckets() if self.may_drop(bucket)}
+        # A crash can end the step that drops a bucket, which is then only among those of the last check.
+        self.was_dropping = set(filter(self.may_drop, {*self.buckets(), *self._last_seen}))
         for bucket in self.buckets():
             synced = self._durable[bucket] = join(self._durable.get(bucket, {}), self.synced_clock(bucket))
             held = self._last_held.get(bucket, {}) if self.disk.gone else self.clock(bucket)
