@@ -184,6 +184,16 @@ def test_node_recovers_after_a_clone_with_a_later_incarnation_dies() -> None:
     cluster.until(lambda: all(not node.rows() for node in nodes), 30.0)
 
 
+def test_node_replaces_the_address_of_a_dead_clone_with_a_later_incarnation() -> None:
+    cluster, nodes, clone = clone_with_later_incarnation()
+    clone.engine.set_address("clone:7400")
+    cluster.until(lambda: nodes[0].store.identity.members()["n1"].address == "clone:7400", 10.0)
+    clone.kill()
+    cluster.heal()
+    address = nodes[1].engine.ctx.address
+    cluster.until(lambda: all(node.store.identity.members()["n1"].address == address for node in nodes), 90.0)
+
+
 def test_two_running_copies_do_not_outbid_each_other() -> None:
     """The later copy is briefly disconnected. The earlier one is refused meanwhile, but waits instead of outbidding."""
     cluster, nodes, clone = clone_with_later_incarnation()

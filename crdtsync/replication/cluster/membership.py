@@ -154,9 +154,12 @@ class Membership:
 
     def _on_own_record(self, mine: MemberRecord, theirs: MemberRecord) -> None:
         """Act on a peer's record of this node, which may say that it was removed or has another incarnation."""
+        is_member = theirs.epoch == mine.epoch and theirs.state == MEMBER
+        if is_member and theirs.address != self.ctx.address:
+            self.advertise()  # a copy's address remains until this node has raised its incarnation above that copy's
         if theirs.version() <= mine.version():
             return
-        if theirs.epoch == mine.epoch and theirs.state == MEMBER:
+        if is_member:
             # Written by a later incarnation; the handshake decides which of the two continues.
             if theirs.holding != mine.holding:
                 self.advertise()

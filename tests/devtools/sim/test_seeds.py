@@ -81,6 +81,7 @@ DISASTER_SEEDS = (
     30_000_246,  # a page that was staged before the snapshot brought back a folded cell, which then counted twice
     30_115_262,  # a replay on a read-only edge node kept a lost register write that the servers had deleted
     30_116_891,  # (checker) a drop went unnoticed because the edge node was killed in the same step
+    30_119_876,  # a server's record kept a dead clone's address, so an edge node never reached that server
 )
 DISASTER_SEEDS_SHORT = 3  # the others are long tests
 
