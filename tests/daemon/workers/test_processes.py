@@ -6,16 +6,15 @@ import random
 import shutil
 import signal
 import socket
-import threading
 import time
 import urllib.error
 import urllib.request
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.cli.running import READY, Process, call, started
+from tests.hub.repeating import repeating
 from tests.security.support import node_pair, write
 
 pytestmark = pytest.mark.long
@@ -55,25 +54,17 @@ class Shop:
         expected = sorted(self.expected.items())
         until(lambda: list(self.a.rows(ALL)) == list(self.b.rows(ALL)) == expected)
 
-    @contextmanager
     def load(self):
-        """Inserts and edits go on meanwhile. Each row is edited in only one database, so the outcome is known."""
-        stopping, rng = threading.Event(), random.Random(1)
+        """Inserts and edits go on during the block. Each row is edited in one database, so the outcome is known."""
+        rng = random.Random(1)
 
         def write_rows():
-            while not stopping.wait(0.05):
-                new, old = len(self.expected) + 1, rng.randint(1, ROWS)
-                rng.choice((self.a, self.b)).run(f"INSERT INTO items VALUES ({new}, 'new')")
-                (self.a, self.b)[old % 2].run(f"UPDATE items SET name = 'edit {new}' WHERE id = {old}")
-                self.expected |= {new: "new", old: f"edit {new}"}
+            new, old = len(self.expected) + 1, rng.randint(1, ROWS)
+            rng.choice((self.a, self.b)).run(f"INSERT INTO items VALUES ({new}, 'new')")
+            (self.a, self.b)[old % 2].run(f"UPDATE items SET name = 'edit {new}' WHERE id = {old}")
+            self.expected |= {new: "new", old: f"edit {new}"}
 
-        thread = threading.Thread(target=write_rows)
-        thread.start()
-        try:
-            yield
-        finally:
-            stopping.set()
-            thread.join()
+        return repeating(write_rows, 0.05)
 
 
 @pytest.fixture
