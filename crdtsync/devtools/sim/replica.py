@@ -78,7 +78,7 @@ class SimReplica:
         """Record what the next incarnation must recover: after a power cut, only what was synced."""
         self.promised = {}
         self.was_resyncing = set(filter(self.is_replacing, self.buckets()))
-        # A crash can end the step that drops a bucket, which is then only among those of the last check.
+        # A node can crash in the step that drops a bucket. The store then lacks it, but the last check saw it.
         self.was_dropping = set(filter(self.may_drop, {*self.buckets(), *self._last_seen}))
         for bucket in self.buckets():
             synced = self._durable[bucket] = join(self._durable.get(bucket, {}), self.synced_clock(bucket))

@@ -156,7 +156,8 @@ class Membership:
         """Act on a peer's record of this node, which may say that it was removed or has another incarnation."""
         is_member = theirs.epoch == mine.epoch and theirs.state == MEMBER
         if is_member and theirs.address != self.ctx.address:
-            self.advertise()  # a copy's address remains until this node has raised its incarnation above that copy's
+            # It may be a clone's address. Ours replaces it once the handshake has raised this node's incarnation.
+            self.advertise()
         if theirs.version() <= mine.version():
             return
         if is_member:
