@@ -9,16 +9,19 @@ import pytest
 from crdtsync.kernels import LATEST, row_covered, row_dead, row_kind, row_latest
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
+from tests.storage.edges import BUCKET, NEVER, Machine, Time, gossip
 from tests.storage.helpers import (
     NOW,
     add,
     batch,
     bucket_of,
     check_invariants,
+    increment,
     open_store,
     open_store_on,
     register,
     remove,
+    reset,
     rows_of,
     set_register,
     state_of,
@@ -96,3 +99,28 @@ def test_collected_row_can_be_written_again() -> None:
     store.checkpoint()
     assert len(rows_of(store)) == 1
     check_invariants(store)
+
+
+def test_removal_that_finds_no_row_enters_the_horizon_once_it_is_stable() -> None:
+    time = Time()
+    server, edge = Machine("server", time), Machine("edge", time, role="edge")
+    server.write(increment, "sold")
+    gossip(server, edge)
+    edge.write(reset, "sold")
+    server.write(reset, "sold")
+    gossip(server, edge)
+    assert server.collect() == 1
+    before = server.clock
+    gossip(edge, server)
+    assert rows_of(server.store) == {}
+
+    def tombstones_at_the_edge(stable: dict[int, int]) -> int:
+        server.store.gc.collect(BUCKET, stable, NEVER)
+        gossip(server, edge)
+        edge.store.gc.collect(BUCKET, edge.store.buckets.floor(BUCKET), NEVER)
+        return len(rows_of(edge.store))
+
+    assert tombstones_at_the_edge(before) == 1
+    assert tombstones_at_the_edge(server.clock) == 0
+    server.restart()
+    assert server.store.buckets.floor(BUCKET) == server.clock

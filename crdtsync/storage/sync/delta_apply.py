@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST, stamp_of_ms
 from crdtsync.clocks.vector import Clock, covers, missing
 from crdtsync.errors import BadTransfer, RowDamaged
-from crdtsync.kernels import layer_find, row_latest, row_repair, rows_beyond, rows_merge
+from crdtsync.kernels import layer_find, row_dead, row_latest, row_repair, rows_beyond, rows_merge
 from crdtsync.rows.packed import ApplyResult, PackedRows, Row
 from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.catalog import Catalog
@@ -44,6 +44,7 @@ class Joined(NamedTuple):
     skewed: int  # registers whose timestamp is far in the future
     conflicts: list[tuple[bytes, bytes, bytes]]  # registers with concurrent writes: key, our row, incoming row
     suspects: list[tuple[bytes, bytes, bytes]]  # incoming rows that may contradict ours, in the same form
+    idle_removals: Sequence[bytes] = ()  # incoming tombstones that found no row
 
 
 class DeltaApplier:
@@ -147,6 +148,7 @@ class DeltaApplier:
                     core.deletions.raise_horizon(bucket.name, floor)
                 for joined in results:
                     bucket.install(joined.keys, joined.images, joined.before)
+                    bucket.note_idle_removals(joined.idle_removals)
                 bucket.claim(new_events)
                 bucket.raise_floor(new_floor, stamp_floor)
 
@@ -163,7 +165,10 @@ class DeltaApplier:
         With `strict`, raise BadTransfer for a row that contradicts ours. Raises RowDamaged.
         """
         empty = not bucket.active.rows and bucket.frozen is None and not bucket.table_dirty
-        joined = self.merge(keys, [None] * len(keys) if empty else layer_find(bucket, keys), incoming, bucket.clock)
+        current: Images = [None] * len(keys) if empty else layer_find(bucket, keys)
+        joined = self.merge(keys, current, incoming, bucket.clock)
+        if len(joined.keys) < len(keys) and None in current and not self._core.config.is_edge:
+            joined = joined._replace(idle_removals=_idle_removals(keys, current, incoming, set(joined.keys)))
         if strict:
             for key, ours, theirs in joined.suspects:
                 if fault := contradiction(ours, theirs):
@@ -223,3 +228,9 @@ class DeltaApplier:
             bucket.clear_damaged(physical(bucket.number, key))
         if keys:
             self._core.counters["rows_repaired"] += len(keys)
+
+
+def _idle_removals(keys: list[bytes], current: Images, incoming: list[bytes], changed: set[bytes]) -> list[bytes]:
+    """Return the incoming tombstones that the join does not store, because their row has been collected."""
+    rows = zip(keys, current, incoming, strict=True)
+    return [theirs for key, ours, theirs in rows if ours is None and key not in changed and row_dead(theirs)]

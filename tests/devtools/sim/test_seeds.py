@@ -82,6 +82,7 @@ DISASTER_SEEDS = (
     30_115_262,  # a replay on a read-only edge node kept a lost register write that the servers had deleted
     30_116_891,  # (checker) a drop went unnoticed because the edge node was killed in the same step
     30_119_876,  # a server's record kept a dead clone's address, so an edge node never reached that server
+    30_121_322,  # an edge node kept the tombstone of a reset whose cell the servers had folded and collected
 )
 DISASTER_SEEDS_SHORT = 3  # the others are long tests
 
