@@ -17,6 +17,7 @@ cdef class _BlockWriter:
     # One call of `blocks_write`.
     cdef object cursor, correct
     cdef Entries puts, deletes
+    cdef _BlockMerge merger
     cdef Py_ssize_t size, slice_puts, slice_bytes, run_blocks
     cdef Py_ssize_t put, delete  # how many of each have been applied
     cdef Py_ssize_t runs  # of adjacent blocks that have been finished
@@ -30,6 +31,7 @@ cdef class _BlockWriter:
         self.size, self.slice_puts, self.slice_bytes, self.run_blocks = limits
         if not BLOCK_SIZE_MIN <= self.size <= BLOCK_SIZE_MAX:
             raise ValueError("the size of a block is out of range")
+        self.merger = _BlockMerge(puts, deletes)
         self.highs, self.held, self.stale, self.written = [], [], set(), []
 
     cdef tuple write(self):
@@ -98,26 +100,30 @@ cdef class _BlockWriter:
         while True:
             stop = self.puts.reach(self.put, min(self.put + self.slice_puts, put_stop), self.slice_bytes)
             if stop >= put_stop:
-                return self.merge(put_stop, delete_stop, self.size)
+                return self.merge(put_stop, delete_stop)
             if stop <= self.put:
                 raise ValueError("a slice must hold an entry")
             last = block_bytes(item_at(self.puts, stop - 1).key)
-            self.merge(stop, entries_past(self.deletes, self.delete, last), self.size)
+            self.merge(stop, entries_past(self.deletes, self.delete, last))
             done = 0
             while done < len(self.held) - 1 and compare_keys(<bytes>self.highs[done], last) < 0:
                 done += 1
             self.store(done)
 
-    cdef int merge(self, Py_ssize_t put_stop, Py_ssize_t delete_stop, Py_ssize_t size) except -1:
-        cdef Entries packed = merged_blocks(
-            self.held, self.puts, self.deletes, (self.put, put_stop, self.delete, delete_stop), size
-        )
+    cdef int merge(self, Py_ssize_t put_stop, Py_ssize_t delete_stop) except -1:
+        self.merger.take(self.held, False)
+        self.merger.merge(self.put, put_stop, self.delete, delete_stop, self.size)
+        self.put, self.delete = put_stop, delete_stop
+        return self.hold_packed()
+
+    cdef int hold_packed(self) except -1:
+        """Replace the held blocks with those that the merger has made."""
+        cdef Entries packed = self.merger.packed
         cdef Py_ssize_t number
         self.highs, self.held = [], []
         for number in range(packed.size):
             self.highs.append(block_bytes(item_at(packed, number).key))
             self.held.append(block_bytes(item_at(packed, number).value))
-        self.put, self.delete = put_stop, delete_stop
         return 0
 
     cdef int finish_run(self) except -1:
@@ -136,14 +142,16 @@ cdef class _BlockWriter:
                 self.store(len(self.held) - 1)
                 self.highs.append(self.high)
                 self.held.append(self.block)
-                self.merge(self.put, self.delete, self.size)
+                self.merge(self.put, self.delete)
         return self.store(len(self.held))
 
     cdef int even_out(self) except -1:
-        """Repack the last two blocks into about equal ones."""
+        """Repack the last two blocks, which the last merge has made, into about equal ones."""
         self.store(len(self.held) - 2)
         cdef Py_ssize_t both = len(<bytes>self.held[0]) + len(<bytes>self.held[1])
-        return self.merge(self.put, self.delete, max(min(both * EVEN_PERCENT // 100, self.size), BLOCK_SIZE_MIN))
+        cdef Py_ssize_t size = max(min(both * EVEN_PERCENT // 100, self.size), BLOCK_SIZE_MIN)
+        self.merger.repack(self.held[0], self.held[1], size)
+        return self.hold_packed()
 
     cdef int store(self, Py_ssize_t count) except -1:
         """Put the first `count` held blocks."""

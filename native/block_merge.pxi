@@ -1,0 +1,253 @@
+# Merging changes into blocks. Contract: `blocks_merge` in crdtsync/kernels/pure/blocks.py.
+
+
+def blocks_merge(list blocks not None, Entries puts not None, Entries deletes not None, tuple spans, Py_ssize_t size):
+    if not BLOCK_SIZE_MIN <= size <= BLOCK_SIZE_MAX:
+        raise ValueError("the size of a block is out of range")
+    cdef _BlockMerge merge = _BlockMerge(puts, deletes)
+    put, put_stop, delete, delete_stop = spans
+    merge.take(blocks, True)
+    merge.merge(put, put_stop, delete, delete_stop, size)
+    return list(merge.packed.pairs(0, merge.packed.size))
+
+
+@cython.final
+@cython.internal
+cdef class _BlockMerge:
+    # Merges one run of blocks after another, in the same memory. It owns the blocks of the last run, whatever other
+    # threads do with their list.
+    cdef tuple owned
+    cdef Block* blocks
+    cdef Py_ssize_t block_count
+    cdef unsigned char* keys  # the full keys of the blocks' entries
+    cdef BlockItem* old  # the blocks' entries
+    cdef BlockItem* items  # the entries after the merge
+    cdef Py_ssize_t item_count
+    cdef size_t blocks_room, keys_room, old_room, items_room  # in bytes
+    cdef Entries puts, deletes
+    cdef Entries packed  # the new blocks, by their upper bounds
+
+    def __cinit__(self, Entries puts, Entries deletes):
+        self.puts, self.deletes, self.packed = puts, deletes, Entries.__new__(Entries)
+
+    def __dealloc__(self):
+        PyMem_RawFree(self.blocks)
+        PyMem_RawFree(self.keys)
+        PyMem_RawFree(self.old)
+        PyMem_RawFree(self.items)
+
+    cdef int take(self, list blocks, bint verify) except -1:
+        """Begin a run. Without `verify`, the blocks must have passed `block_open` or come from a merge."""
+        cdef BlockText text
+        cdef Block* block
+        self.owned, self.block_count, self.item_count = tuple(blocks), 0, 0
+        make_room(<void**>&self.blocks, &self.blocks_room, len(self.owned) * sizeof(Block))
+        for each in self.owned:
+            if type(each) is not bytes:
+                raise TypeError("a block must be bytes")
+        for each in self.owned:
+            text, block = block_text(each), &self.blocks[self.block_count]
+            if not verify:
+                block.data, block.size, block.count = text.data, text.size, get16(text.data + 4)
+            elif not block_open(block, text.data, text.size):
+                raise ValueError(BLOCK_MALFORMED)
+            if self.block_count and not block_follows(block - 1, block):
+                raise ValueError(BLOCK_MISPLACED)
+            self.block_count += 1
+        return 0
+
+    cdef int merge(
+        self, Py_ssize_t put, Py_ssize_t put_stop, Py_ssize_t delete, Py_ssize_t delete_stop, size_t size
+    ) except -1:
+        """Apply a span of the puts and one of the deletes to the run, and fill `packed` with blocks of `size`."""
+        cdef size_t work = 0  # bytes of the blocks and the puts
+        cdef Py_ssize_t number
+        put, put_stop = max(put, 0), min(put_stop, self.puts.size)
+        delete, delete_stop = max(delete, 0), min(delete_stop, self.deletes.size)
+        for number in range(self.block_count):
+            work += self.blocks[number].size
+        for number in range(put, put_stop):
+            work += <size_t>self.puts.entries[number].key + self.puts.entries[number].value
+        self.packed.size = self.packed.used = 0
+        self.packed.grow(work + work // 4)  # rarely has to grow again
+        if work < MERGED_WITHOUT_GIL:
+            return self.run(put, put_stop, delete, delete_stop, size)
+        with nogil:
+            self.run(put, put_stop, delete, delete_stop, size)
+        return 0
+
+    cdef int repack(self, bytes first, bytes second, size_t size) except -1:
+        """Fill `packed` with the entries of the last two blocks that `merge` has made, in blocks of `size`."""
+        cdef Block one, other
+        one.data, one.size, one.count = block_text(first).data, len(first), get16(block_text(first).data + 4)
+        other.data, other.size, other.count = block_text(second).data, len(second), get16(block_text(second).data + 4)
+        cdef Py_ssize_t count = one.count + other.count
+        self.packed.size = self.packed.used = 0
+        return items_pack(
+            self.packed, self.items + self.item_count - count, count,
+            block_string(&one, LOW_STRING), block_string(&other, HIGH_STRING), size,
+        )
+
+    cdef int run(
+        self, Py_ssize_t put, Py_ssize_t put_stop, Py_ssize_t delete, Py_ssize_t delete_stop, size_t size
+    ) except -1 nogil:
+        cdef BlockText low, high
+        cdef Py_ssize_t count, number
+        low.data, low.size = <const unsigned char*>b"", 0
+        high = low
+        if self.block_count:
+            low = block_string(self.blocks, LOW_STRING)
+            high = block_string(self.blocks + self.block_count - 1, HIGH_STRING)
+        if low.size > BLOCK_KEY_MAX or high.size > BLOCK_KEY_MAX:
+            return fail_disordered()
+        count = self.unpack()
+        make_room(<void**>&self.items, &self.items_room, (count + max(put_stop - put, 0)) * sizeof(BlockItem))
+        count = items_merge(self.items, self.old, count, self.puts, put, put_stop, self.deletes, delete, delete_stop)
+        for number in range(count):
+            if self.items[number].key.size > BLOCK_KEY_MAX:
+                return fail_disordered()
+        if count and text_order(self.items[0].key, low) <= 0:
+            return fail_disordered()
+        if count and high.size and text_order(self.items[count - 1].key, high) > 0:
+            return fail_disordered()
+        self.item_count = count
+        return items_pack(self.packed, self.items, count, low, high, size)
+
+    cdef Py_ssize_t unpack(self) except -1 nogil:
+        """Fill `old` with the entries of the blocks, and return their number. The values stay in the blocks."""
+        cdef const Block* block
+        cdef BlockText prefix, suffix
+        cdef Py_ssize_t place, count = 0
+        cdef size_t number, key_bytes = 0
+        for place in range(self.block_count):
+            block = &self.blocks[place]
+            count += block.count
+            key_bytes += min(block.size, <size_t>0xFFFF) + block.count * block_string(block, PREFIX_STRING).size
+        make_room(<void**>&self.old, &self.old_room, count * sizeof(BlockItem))
+        make_room(<void**>&self.keys, &self.keys_room, key_bytes)
+        cdef BlockItem* item = self.old
+        cdef unsigned char* key = self.keys
+        for place in range(self.block_count):
+            block = &self.blocks[place]
+            prefix = block_string(block, PREFIX_STRING)
+            for number in range(block.count):
+                suffix = block_string(block, KEY_STRINGS + number)
+                memcpy(key, prefix.data, prefix.size)
+                memcpy(key + prefix.size, suffix.data, suffix.size)
+                item.key.data, item.key.size = key, prefix.size + suffix.size
+                item.value = block_string(block, KEY_STRINGS + block.count + number)
+                if item != self.old and text_order((item - 1).key, item.key) >= 0:
+                    return fail_disordered()
+                key += item.key.size
+                item += 1
+        return count
+
+
+cdef int make_room(void** memory, size_t* room, size_t size) except -1 nogil:
+    """Make `memory`, which has `room` bytes, hold at least `size`. Its content is not kept."""
+    if memory[0] == NULL or size > room[0]:
+        PyMem_RawFree(memory[0])
+        memory[0], room[0] = PyMem_RawMalloc(size + size // 4 + 1), size + size // 4
+        if memory[0] == NULL:
+            return out_of_memory()
+    return 0
+
+
+cdef inline bint block_follows(const Block* before, const Block* block) noexcept nogil:
+    cdef BlockText high = block_string(before, HIGH_STRING)
+    return high.size > 0 and text_order(high, block_string(block, LOW_STRING)) == 0
+
+
+cdef int fail_disordered() except -1 with gil:
+    raise ValueError(BLOCK_DISORDERED)
+
+
+cdef inline BlockItem item_at(Entries entries, Py_ssize_t number) noexcept nogil:
+    cdef BlockItem item
+    cdef const Entry* entry = &entries.entries[number]
+    item.key.data, item.key.size = entries.data + entry.at, entry.key
+    item.value.data, item.value.size = item.key.data + entry.key, entry.value
+    return item
+
+
+cdef Py_ssize_t items_merge(
+    BlockItem* items, const BlockItem* old, Py_ssize_t old_count, Entries puts, Py_ssize_t put, Py_ssize_t put_stop,
+    Entries deletes, Py_ssize_t delete, Py_ssize_t delete_stop,
+) except -1 nogil:
+    """Fill `items` with the entries that remain, in strictly ascending order. Return their number."""
+    cdef Py_ssize_t count = 0, at = 0
+    cdef BlockItem item
+    cdef int order
+    while at < old_count or put < put_stop:
+        if put < put_stop and (at == old_count or text_order(item_at(puts, put).key, old[at].key) < 0):
+            item = item_at(puts, put)
+            puts.hint_ahead(put)
+            put += 1
+            order = text_order(items[count - 1].key, item.key) if count else -1
+            if order > 0:
+                with gil:
+                    raise ValueError("the entries to put are not sorted")
+            count -= order == 0
+        else:
+            item = old[at]
+            at += 1
+            order = 1
+            while delete < delete_stop:
+                order = text_order(item_at(deletes, delete).key, item.key)
+                if order >= 0:
+                    break
+                delete += 1
+            if order == 0:
+                continue
+        items[count] = item
+        count += 1
+    return count
+
+
+cdef inline size_t text_shared(BlockText x, BlockText y, size_t most) noexcept nogil:
+    """Return the length of the common prefix, which is known to be at most `most`."""
+    return common_prefix(x.data, y.data, min(most, y.size))
+
+
+cdef int items_pack(
+    Entries packed, const BlockItem* items, Py_ssize_t count, BlockText low, BlockText high, size_t size
+) except -1 nogil:
+    cdef Py_ssize_t first = 0, number
+    cdef size_t total = 0, shared = items[0].key.size if count else 0, fewer, more, bound
+    for number in range(count):
+        more = 4 + items[number].key.size + items[number].value.size
+        bound = high.size if number == count - 1 else items[number].key.size
+        fewer = text_shared(items[first].key, items[number].key, shared)
+        if number > first and BLOCK_FIXED + low.size + bound + total + more - (number - first) * fewer > size:
+            block_encode(packed, items + first, number - first, low, items[number - 1].key, shared, total)
+            low, first, total, fewer = items[number - 1].key, number, 0, items[number].key.size
+        total, shared = total + more, fewer
+    return block_encode(packed, items + first, count - first, low, high, shared, total)
+
+
+cdef inline size_t block_put(unsigned char* block, size_t number, size_t at, const unsigned char* data, size_t size) noexcept nogil:
+    set16(block + BLOCK_HEAD + 2 * number, at)
+    memcpy(block + at, data, size)
+    return at + size
+
+
+cdef int block_encode(
+    Entries packed, const BlockItem* items, size_t count, BlockText low, BlockText high, size_t shared, size_t total
+) except -1 nogil:
+    """Add a block under the key `high`. `total` is the size of the entries with their offsets and full keys."""
+    cdef Fresh fresh
+    packed.make(high.size, BLOCK_FIXED + low.size + high.size + shared + total - count * shared, &fresh)
+    memcpy(fresh.key, high.data, high.size)
+    cdef unsigned char* data = fresh.value
+    cdef size_t at = BLOCK_FIXED + 4 * count, number, covered
+    set16(data + 4, count)
+    at = block_put(data, LOW_STRING, at, low.data, low.size)
+    at = block_put(data, HIGH_STRING, at, high.data, high.size)
+    at = block_put(data, PREFIX_STRING, at, items[0].key.data if count else low.data, shared)
+    for number in range(count):
+        at = block_put(data, KEY_STRINGS + number, at, items[number].key.data + shared, items[number].key.size - shared)
+    covered = at
+    for number in range(count):
+        at = block_put(data, KEY_STRINGS + count + number, at, items[number].value.data, items[number].value.size)
+    set32(data, crc32(0, data + 4, covered - 4))
+    return 0
