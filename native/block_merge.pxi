@@ -77,7 +77,10 @@ cdef class _BlockMerge:
         return 0
 
     cdef int repack(self, bytes first, bytes second, size_t size) except -1:
-        """Fill `packed` with the entries of the last two blocks that `merge` has made, in blocks of `size`."""
+        """Fill `packed` with the entries of the last two blocks that `merge` has made, in blocks of `size`.
+
+        No `take` may come between the two calls.
+        """
         cdef Block one, other
         one.data, one.size, one.count = block_text(first).data, len(first), get16(block_text(first).data + 4)
         other.data, other.size, other.count = block_text(second).data, len(second), get16(block_text(second).data + 4)
@@ -122,6 +125,7 @@ cdef class _BlockMerge:
         for place in range(self.block_count):
             block = &self.blocks[place]
             count += block.count
+            # The suffixes lie inside the block, and end at a 16-bit offset.
             key_bytes += min(block.size, <size_t>0xFFFF) + block.count * block_string(block, PREFIX_STRING).size
         make_room(<void**>&self.old, &self.old_room, count * sizeof(BlockItem))
         make_room(<void**>&self.keys, &self.keys_room, key_bytes)

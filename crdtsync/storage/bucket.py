@@ -105,7 +105,7 @@ class Bucket(BucketState):
         self.table_version = 0  # number of commits that touched this bucket
         # The last complete GC pass over the table's tombstones: (stable vector, table version, tombstones kept).
         self.examined: tuple[Clock, int, int] | None = None
-        self.idle_removals: Clock = {}  # received removals that found no row, until they enter the GC horizon
+        self.unstored_removals: Clock = {}  # received events that found no row, until they enter the GC horizon
         self.walk = b""  # key at which the next GC pass resumes
         self._snapshot = snapshot
         self._digest: int | None = 0  # excludes the memtables' changes; None if it must be recomputed from the rows
@@ -571,12 +571,12 @@ class Bucket(BucketState):
         self.stamp_floor = max(self.stamp_floor, stamp_floor)
         self.meta_dirty = True
 
-    def note_idle_removals(self, tombstones: Iterable[bytes]) -> None:
+    def note_unstored(self, tombstones: Iterable[bytes]) -> None:
         """Note received tombstones that found no row. An edge node keeps them until the GC horizon covers them."""
         for tombstone in tombstones:
             for actor, seq in row_log_dots(tombstone):
-                if seq > max(self.floor.get(actor, 0), self.idle_removals.get(actor, 0)):
-                    self.idle_removals[actor] = seq
+                if seq > max(self.floor.get(actor, 0), self.unstored_removals.get(actor, 0)):
+                    self.unstored_removals[actor] = seq
 
     def drop(self) -> None:
         """Mark the bucket as dropped. It is not read or written again."""

@@ -54,12 +54,12 @@ class GarbageCollector:
                     done.future += 1
                 elif not self._is_needed(key):
                     rows[key] = image
-        idle = {actor: seq for actor, seq in bucket.idle_removals.items() if seq <= stable.get(actor, 0)}
-        if rows or idle:
-            self._delete(bucket, rows, idle)
+        unstored = {actor: seq for actor, seq in bucket.unstored_removals.items() if seq <= stable.get(actor, 0)}
+        if rows or unstored:
+            self._delete(bucket, rows, unstored)
             done.rows = len(rows)
-        for actor in idle:
-            del bucket.idle_removals[actor]
+        for actor in unstored:
+            del bucket.unstored_removals[actor]
         return done
 
     def _is_below_horizon(self, image: bytes, horizon: Clock) -> bool:
@@ -78,10 +78,10 @@ class GarbageCollector:
         except OSError:  # out of file descriptors, for example; assume that the file exists
             return True
 
-    def _delete(self, bucket: Bucket, rows: dict[bytes, bytes], idle_removals: Clock) -> None:
-        """Delete tombstones, and raise the horizon by their events and by `idle_removals`, which left no tombstone."""
+    def _delete(self, bucket: Bucket, rows: dict[bytes, bytes], unstored: Clock) -> None:
+        """Delete tombstones, and raise the horizon by their events and by `unstored`, which left no tombstone."""
         core = self._core
-        floor = dict(idle_removals)
+        floor = dict(unstored)
         stamp_floor = 0
         for image in rows.values():
             for actor, seq in () if core.config.is_edge else row_context(image):  # only a server raises the horizon

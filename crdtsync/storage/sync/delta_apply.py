@@ -44,7 +44,7 @@ class Joined(NamedTuple):
     skewed: int  # registers whose timestamp is far in the future
     conflicts: list[tuple[bytes, bytes, bytes]]  # registers with concurrent writes: key, our row, incoming row
     suspects: list[tuple[bytes, bytes, bytes]]  # incoming rows that may contradict ours, in the same form
-    idle_removals: Sequence[bytes] = ()  # incoming tombstones that found no row
+    unstored: Sequence[bytes] = ()  # incoming tombstones that found no row
 
 
 class DeltaApplier:
@@ -148,7 +148,7 @@ class DeltaApplier:
                     core.deletions.raise_horizon(bucket.name, floor)
                 for joined in results:
                     bucket.install(joined.keys, joined.images, joined.before)
-                    bucket.note_idle_removals(joined.idle_removals)
+                    bucket.note_unstored(joined.unstored)
                 bucket.claim(new_events)
                 bucket.raise_floor(new_floor, stamp_floor)
 
@@ -168,7 +168,8 @@ class DeltaApplier:
         current: Images = [None] * len(keys) if empty else layer_find(bucket, keys)
         joined = self.merge(keys, current, incoming, bucket.clock)
         if len(joined.keys) < len(keys) and None in current and not self._core.config.is_edge:
-            joined = joined._replace(idle_removals=_idle_removals(keys, current, incoming, set(joined.keys)))
+            # Only a server raises the GC horizon, so an edge node has no use for these.
+            joined = joined._replace(unstored=_unstored_tombstones(keys, current, incoming, set(joined.keys)))
         if strict:
             for key, ours, theirs in joined.suspects:
                 if fault := contradiction(ours, theirs):
@@ -230,7 +231,7 @@ class DeltaApplier:
             self._core.counters["rows_repaired"] += len(keys)
 
 
-def _idle_removals(keys: list[bytes], current: Images, incoming: list[bytes], changed: set[bytes]) -> list[bytes]:
+def _unstored_tombstones(keys: list[bytes], current: Images, incoming: list[bytes], changed: set[bytes]) -> list[bytes]:
     """Return the incoming tombstones that the join does not store, because their row has been collected."""
     rows = zip(keys, current, incoming, strict=True)
     return [theirs for key, ours, theirs in rows if ours is None and key not in changed and row_dead(theirs)]
