@@ -11,8 +11,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 from crdtsync.hub.config.derived import held_systems
-from crdtsync.hub.derived.feeds import Feed
-from crdtsync.hub.derived.holds import Hold
+from crdtsync.hub.derived.feeds import Feed, PartitionUnavailable
+from crdtsync.hub.derived.holds import HOLD_SECONDS, Hold
 from crdtsync.hub.derived.outlet import Answer
 from crdtsync.hub.derived.sources import Records
 from crdtsync.hub.partitions.exchange import Exchange
@@ -107,5 +107,10 @@ class PartitionedSources:
             self._rest_after(began)
             for feed, answer in answers:  # only now, so that the streams do not wait for it
                 self._apply(feed.entity, answer.changed)
+        if not all(lasted):
+            raise PartitionUnavailable(
+                f"the partitions to answer while the streams are held, which is at most {HOLD_SECONDS:g} s. "
+                "Check the load of their machines, and the links to them."
+            )
         last_answers = dict(answers).values()
-        return is_whole and all(lasted) and all(last.is_whole and not last.is_behind for last in last_answers)
+        return is_whole and all(last.is_whole and not last.is_behind for last in last_answers)

@@ -138,6 +138,18 @@ def test_a_hold_that_nobody_ends_lets_the_stream_go_on(erp, hub, monkeypatch):
 
 
 @LONG
+def test_the_status_names_partitions_that_answer_only_after_the_hold(erp, hub, monkeypatch):
+    running, end, is_slow = computed(hub, file()), holds.Hold.end, threading.Event()
+    monkeypatch.setattr(holds.Hold, "end", lambda self: end(self) and not is_slow.is_set())
+    is_slow.set()
+    erp.put("1", quantity=2)
+    until(lambda: "it waits for the partitions to answer while the streams are held" in said(running))
+    assert units(running)["1"] == 1
+    is_slow.clear()
+    until(lambda: units(running)["1"] == 2 and not said(running))
+
+
+@LONG
 def test_the_first_start_waits_for_the_backfill_of_every_partition(erp, hub, monkeypatch):
     scan, may_scan, first = Log.scan, threading.Event(), threading.Lock()
 
