@@ -108,9 +108,9 @@ class Tables(Connector):
 
 
 class World:
-    def __init__(self, node, seed):
+    def __init__(self, node, seed, hazards=HAZARDS):
         self.node, self.random, clock = node, random.Random(seed), Clock()
-        self.hazards = {hazard for hazard in HAZARDS if self.random.random() < 0.5}
+        self.hazards = {hazard for hazard in hazards if self.random.random() < 0.5}
         self.tables = {name: Table(clock) for name in DIRECTIONS}
         self.clock, self.made, self.colours, self.is_calm, self.depth = clock, 0, {}, True, 0
         directions = DIRECTIONS | ({"erp": "both"} if "erp is written" in self.hazards else {})
@@ -137,15 +137,20 @@ class World:
 
     # -- the hub
 
-    def read(self, name):
+    def read(self, name, events=0):
         """A position is stored only after a transaction."""
         table = self.tables[name]
-        end = min(table.read + self.random.randint(1, 6), len(table.log))
+        end = min(table.read + (events or self.random.randint(1, 6)), len(table.log))
         is_between = end == len(table.log) or not table.log[end].transaction
         is_between = is_between or table.log[end].transaction != table.log[end - 1].transaction
         position = {state.POSITIONS + name: end} if is_between else {}
         self.intakes[name].apply(table.log[table.read : end], Origin("stream", self.clock.tick()), position)
         table.read = end
+
+    def read_without_position(self, name):
+        """As when the page's last commit fails.  The next read has the same events again."""
+        table = self.tables[name]
+        self.intakes[name].apply(table.log[table.read :], Origin("stream", self.clock.tick()), {})
 
     def deliver(self, name):
         flow_delivery, backlog = self.deliveries[name]
@@ -283,6 +288,80 @@ def test_a_new_row_under_the_key_of_one_that_leaves_survives_a_kill_after_any_co
             world.come_to_rest()
             assert world.tables["warehouse"].contents() == erp.contents()
             assert [key for key, _ in world.pipeline.state.rows.items(state.OVERLAPS)] == []
+
+
+@pytest.fixture
+def world(monkeypatch):
+    """At rest, with p1, p2 and p3 under the keys 1, 2 and 3."""
+    for module, name in ((moves, "ECHO_SECONDS"), (moves, "REVIEW_SECONDS"), (delivery, "WAKE")):
+        monkeypatch.setattr(module, name, 0)
+    with crdtsync.open(None) as node:
+        world = World(node, 0, hazards=())
+        monkeypatch.setattr(Tables, "world", world)
+        with world.backlogs:
+            for key in (1, 2, 3):
+                world.insert(key)
+            world.come_to_rest()
+            yield world
+
+
+def assert_copies_have(world, *rows):
+    world.come_to_rest()
+    for name in ("branch", "till", "warehouse"):
+        assert world.tables[name].contents({row[1] for row in rows}) == list(rows), name
+
+
+def test_a_deletion_that_is_read_again_spares_a_parked_record_that_had_shared_its_key(world):
+    erp, till = world.tables["erp"], world.tables["till"]
+    till.update(till.find(name="p1"), {"colour": "red"})
+    world.come_to_rest()
+    erp.update(erp.find(name="p1"), {"id": "2"})
+    erp.delete(erp.find(name="p2"))
+    erp.update(erp.find(name="p3"), {"id": "2"})
+    world.read_without_position("erp")
+    erp.update(erp.find(name="p1"), {"id": "4"})
+    assert_copies_have(world, ("2", "p3", 3, None), ("4", "p1", 1, "red"))
+
+
+def test_a_change_of_key_that_is_read_again_does_not_edit_the_record_that_it_has_parked(world):
+    erp, till = world.tables["erp"], world.tables["till"]
+    till.update(till.find(name="p2"), {"name": "edited"})
+    world.come_to_rest()
+    for values in ({"id": "2", "price": 2}, {"price": 7}, {"name": "other"}):
+        erp.update(erp.rows[0], values)
+    world.read_without_position("erp")  # the first event is now more like p2 than like its own row
+    erp.update(erp.find(name="p2"), {"id": "4"})
+    assert_copies_have(world, ("2", "other", 7, None), ("3", "p3", 3, None), ("4", "edited", 2, None))
+
+
+@pytest.mark.parametrize("is_new_row_read", [True, False])
+def test_the_echo_of_removing_a_row_in_the_way_deletes_no_new_record_when_it_is_read_again(world, is_new_row_read):
+    erp = world.tables["erp"]
+    erp.delete(erp.find(name="p2"))
+    erp.update(erp.find(name="p1"), {"id": "2"})
+    erp.update(erp.find(name="p1"), {"id": "1"})
+    world.insert(2)
+    world.read("erp", 3)
+    world.deliver("till")
+    assert not world.tables["till"].find(id="2")
+    world.read_without_position("till")
+    if is_new_row_read:
+        world.read("erp")
+    world.read("till")
+    assert_copies_have(world, ("1", "p1", 1, None), ("2", "p4", 4, None), ("3", "p3", 3, None))
+
+
+def test_an_edit_that_is_read_again_brings_back_no_key_that_two_records_have_left(world):
+    erp, till = world.tables["erp"], world.tables["till"]
+    for name, key in (("p1", "4"), ("p2", "1"), ("p2", "5")):
+        erp.update(erp.find(name=name), {"id": key})
+    till.update(till.find(name="p1"), {"colour": "red"})
+    world.read("erp", 1)
+    world.deliver("till")
+    assert till.find(id="4")
+    world.read_without_position("till")
+    world.read("erp", 2)
+    assert_copies_have(world, ("3", "p3", 3, None), ("4", "p1", 1, "red"), ("5", "p2", 2, None))
 
 
 def run(world):

@@ -120,12 +120,14 @@ class KeyReader:
     def _at(self, work: Work, reading: Reading, key: str) -> Located:
         """The record whose row has this key."""
         places, arrival = Places(work, self._route), reading.arrival
-        if arrival.event.deleted and has_survived(work, self._route, work.record(self._entity, key), arrival):
+        if arrival.event.deleted and self._is_repeated_deletion(work, key, arrival):
             self._changes.complete(work, arrival, key)
             return Located([])
         records = places.records_at(key)
         if not records:
             return self._at_unowned(work, reading, key)
+        if self._is_repeat(work, arrival):  # a record that has not had the event is not meant, whatever its values
+            records = [each for each in records if self._link(work, each).version >= arrival.version] or records
         chosen = self._likeliest(work, reading, records if arrival.event.deleted else records[::-1])
         if chosen != key and arrival.event.deleted and not (self._route.exact or self._route.moves_rows):
             return self._let_go(work, chosen, arrival)
@@ -133,6 +135,18 @@ class KeyReader:
         if was_refused and (arrival.origin.attempts or arrival.version >= self._link(work, chosen).version):
             return self._changes.rename(work, reading, chosen, key) or Located([])
         return self._placed(work, [chosen])
+
+    def _is_repeated_deletion(self, work: Work, key: str, arrival: Arrival) -> bool:
+        """Whether a deletion is read again after its row has gone, and would meet another record.
+
+        That record's link can have the deletion's own version, so the link would not refuse it.
+        """
+        if has_survived(work, self._route, work.record(self._entity, key), arrival):
+            return True
+        if not self._is_repeat(work, arrival):
+            return False
+        links = (self._link(work, each) for each in Places(work, self._route).records_at(key))
+        return not any(link.known.get(EXISTS) and link.version < arrival.version for link in links)
 
     def _likeliest(self, work: Work, reading: Reading, keys: list[str]) -> str:
         if len(keys) == 1:

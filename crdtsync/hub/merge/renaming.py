@@ -109,7 +109,8 @@ class Renamer:
             work.moved_links.append((prefix, target.key, PARKING))  # no record takes the result of a write to it
         is_source = prefix == self._source.link_prefix
         if route is None or is_source or (link.may_exist and (route.moves_rows or not route.two_way)):
-            moved, left = link, self._vacated(link, arrival) if is_source else Link(link.version)
+            moved = link
+            left = self._vacated(link, arrival) if is_source else self._left_behind(work, route, record.key, link)
             work.moved_links.append((prefix, record.key, target.key))
             if route is not None and route.offers:
                 Accounts(route).move(work, record, target)
@@ -129,6 +130,15 @@ class Renamer:
         if not (self._source.rules.history and arrival.event.aliases):  # whose late events follow the record
             left.version = arrival.version
         return left
+
+    def _left_behind(self, work: Work, route: Route | None, key: str, link: Link) -> Link:
+        """Of another system.  If the record's row has never come to the key, its version says nothing of the key.
+
+        An earlier row may have left the key since, whose events must not create a record when they are read again.
+        """
+        if route is None or not (places := Places(work, route)).get(key).location or places.last_change is None:
+            return Link(link.version)
+        return Link(max(link.version, places.last_change))
 
     # -- the record
 
