@@ -186,7 +186,7 @@ class DeltaApplier:
         if not conflicts and not suspects:
             return Joined(changed, images, before, skewed, [], [])
         pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (conflicts, suspects)]
-        return Joined(changed, images, before, skewed, *pairs)
+        return Joined(changed, images, before, skewed, conflicts=pairs[0], suspects=pairs[1])
 
     def report(self, bucket: Bucket, joined: Joined) -> int:
         """Count skewed timestamps and record the conflicts of a join. Return the number of conflicts."""
