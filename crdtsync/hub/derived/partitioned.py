@@ -110,7 +110,7 @@ class PartitionedSources:
         if not all(lasted):
             raise PartitionUnavailable(
                 f"the partitions to answer while the streams are held, which is at most {HOLD_SECONDS:g} s. "
-                "Check the load of their machines, and the links to them."
+                "Check the load of their machines, and that the nodes which read the sources can be reached."
             )
         last_answers = dict(answers).values()
         return is_whole and all(last.is_whole and not last.is_behind for last in last_answers)
