@@ -103,11 +103,12 @@ ARROWS = {
 }
 # Within the hub, a folder or module imports only those before it.  The first line is shared by all.
 HUB_LAYERS = [
-    "__init__ _native catalogue codec compiled connector connector_faults expressions json_null jsontext packed pieces"
-    " pii shares spec spelling state terms tracing units",
+    "__init__ _native catalogue codec compiled connector connector_faults effects expressions identities json_null"
+    " jsontext packed pieces pii shares spec spelling state terms tracing units whole_rows",
     "connectors", "leases", "links", "pages", "mapping", "logs", "config", "records", "ids", "merge", "edits", "commit",
-    "verification.budget", "pipeline", "worker", "partitions", "inbound", "outbound", "runtime.roles", "derived",
-    "operations", "tables", "upkeep", "verification", "runtime",
+    "verification.budget", "pipeline", "gate.policy gate.claims gate.allowances", "identity", "worker", "kept", "gate",
+    "partitions", "inbound", "outbound", "runtime.roles", "derived", "operations", "tables", "upkeep",
+    "verification", "runtime",
 ]  # fmt: skip
 # Below the engine there is no world: time and randomness are passed in.
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}

@@ -34,12 +34,14 @@ if TYPE_CHECKING:
         Write,
     )
     from crdtsync.hub.connector_faults import ConnectorBug
+    from crdtsync.hub.identities import Identity, Mark
     from crdtsync.hub.merge.policies import Candidate
     from crdtsync.hub.partitions.layout import bucket_of
     from crdtsync.hub.pieces import whole_value
     from crdtsync.hub.runtime.runner import Hub, run
     from crdtsync.hub.spec import Field, Flow, HubConfig, System, Table
     from crdtsync.hub.units import Seconds
+    from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 _MODULES = {
     "catalogue": ("Catalogue", "Column", "ForeignKey", "TableDefinition"),
@@ -49,19 +51,21 @@ _MODULES = {
         "Result", "TransactionRefused", "Transition", "Unavailable", "Write",
     ),
     "connector_faults": ("ConnectorBug",),
+    "identities": ("Identity", "Mark"),
     "merge.policies": ("Candidate",),
     "partitions.layout": ("bucket_of",),
     "pieces": ("whole_value",),
     "runtime.runner": ("Hub", "run"),
     "spec": ("Field", "Flow", "HubConfig", "System", "Table"),
     "units": ("Seconds",),
+    "whole_rows": ("CascadedRows", "WholeRow"),
 }  # fmt: skip
 
 __all__ = [
-    "IDLE_SECONDS", "Backlog", "Candidate", "Catalogue", "Column", "Connector", "ConnectorBug", "Event", "Field",
-    "Flow", "ForeignKey", "Gap", "Hub", "HubConfig", "Page", "Problem", "Range", "Receipt", "Request", "Result",
-    "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition", "Unavailable", "Write",
-    "bucket_of", "load", "parse", "run", "whole_value",
+    "IDLE_SECONDS", "Backlog", "Candidate", "CascadedRows", "Catalogue", "Column", "Connector", "ConnectorBug", "Event",
+    "Field", "Flow", "ForeignKey", "Gap", "Hub", "HubConfig", "Identity", "Mark", "Page", "Problem", "Range", "Receipt",
+    "Request", "Result", "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition",
+    "Unavailable", "WholeRow", "Write", "bucket_of", "load", "parse", "run", "whole_value",
 ]  # fmt: skip
 
 

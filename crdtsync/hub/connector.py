@@ -13,6 +13,8 @@ letters and metrics are the hub's.  A connector overrides the methods that its s
 | `fetch`      | read single records again                                                         |
 | `write`      | apply a batch and report on each item                                             |
 | `data_epoch` | tell when a target has lost its data                                              |
+| `identity`   | tell which system answers at the address; `leave_mark` helps to recognise it      |
+| `look_up`    | read the rows that writes would destroy; `put_back` restores them                 |
 
 `complete_webhooks` can read what a webhook leaves open, before the hub applies it.
 
@@ -37,7 +39,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 from crdtsync.hub.catalogue import Catalogue
+from crdtsync.hub.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System, Table
+from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 if TYPE_CHECKING:
     from crdtsync.hub.terms import Term
@@ -289,6 +293,7 @@ class Connector:
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
     serves_partitions: ClassVar[bool] = False  # several processes may scan and write one flow, each for other keys
     has_json_null: ClassVar[bool] = False  # it tells JSON's null from NULL; see `crdtsync.hub.json_null`
+    keeps_only_copies: ClassVar[bool] = False  # like a cache or an index: nobody adds to the records that it gets
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.
     stream_position: Callable[[], Any] = staticmethod(lambda: None)
@@ -364,6 +369,17 @@ class Connector:
         """
         raise NotImplementedError
 
+    def identity(self) -> Identity:
+        """Who answers at the address.  The hub asks at every connection, so it has to be cheap.  Changes nothing."""
+        raise NotImplementedError
+
+    def leave_mark(self, mark: Mark) -> bool:
+        """Store a mark apart from the flows' records, in place of that of the same hub and system.
+
+        Returns False if the connector may not, as with a role that can only read.
+        """
+        raise NotImplementedError
+
     def lag(self) -> float:
         """Seconds that may pass before `poll` shows an order that has already changed a stock level.  Must not connect.
 
@@ -419,6 +435,29 @@ class Connector:
 
         Raise Unavailable if the system as a whole fails, and report what is wrong with one item in its result.
         """
+        raise NotImplementedError
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        """For each write, the row that it would change or delete, or None.  It changes and locks nothing.
+
+        Within `transaction` it sees the earlier writes.  Raise NotImplementedError for a flow that destroys nothing,
+        such as one that only appends.
+        """
+        raise NotImplementedError
+
+    def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        """The rows that `look_up` counts in the cascades of these deletions, parents first, in bounded memory."""
+        raise NotImplementedError
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        """Make rows what they were, from the `content` of `WholeRow` and `CascadedRows`, in the order given.
+
+        A repeat must be harmless.  The system's events show these changes like anybody else's.
+        """
+        raise NotImplementedError
+
+    def count(self, flow: Flow, at_most: int) -> int:
+        """The number of rows in a flow's resource, whatever its `where`.  It may stop counting at `at_most`."""
         raise NotImplementedError
 
     def transaction(self) -> AbstractContextManager[None]:

@@ -20,6 +20,7 @@ LATER_KEYS = (
     *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
     *("deliver", "since", "when", "table_like", "all_columns", "unexplained", "sells"),
     *("each", "document", "lines", "atomic"),
+    *("existing", "explicit_deletes_share", "reload_wait"),
 )
 
 Count = Annotated[int, Meta(ge=1)]
@@ -200,6 +201,9 @@ class Flow(Table):
     repair: bool = True
     deletes_max: Annotated[int, Meta(ge=0)] = 100  # of those that one verification infers
     explicit_deletes_max: Annotated[int, Meta(ge=0)] = 0  # a minute; 0 is no limit
+    explicit_deletes_share: Annotated[float, Meta(ge=0, le=1)] = 0  # of the table in a minute; 0 is no limit
+    reload_wait: Seconds = Seconds(600)  # for which a few rows may be missing after a table was emptied or replaced
+    existing: Literal["overwrite", "ask"] = "overwrite"  # a target's own rows that have the keys of records
     latency_max: Seconds = Seconds(1)  # 0 is no limit
     deliver: Literal["state", "changes"] = "state"
     since: str = ""  # with `deliver = "changes"`: the time of the first change to send.  Empty: the flow's first start

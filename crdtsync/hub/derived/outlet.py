@@ -77,8 +77,8 @@ def _stream(pipeline: Pipeline, flow: Flow, moment: float) -> Condition:
 def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
     """For a flow that cannot be verified, a person has to take note of the loss."""
     gap = verifications.open_gap(pipeline.state, flow.name)
-    conflicts = flow_conflicts.open_conflicts_of(pipeline.state, flow.name)
-    return (gap is None or "lost" not in gap.kinds) and not any(row["kind"] == "gap" for row in conflicts)
+    conflicts = flow_conflicts.open_conflicts_of(pipeline.state, flow.name, "gap")
+    return (gap is None or "lost" not in gap.kinds) and not conflicts
 
 
 class Outlet:

@@ -1,10 +1,14 @@
-"""Conflicts about many records of one flow.  They share the queue of `conflicts.py`, and have a `flow` but no key.
+"""Conflicts about a whole flow or system.  They share the queue of `conflicts.py`, and have a `flow` but no key.
 
-| kind        | cause                                             | the system's side | the hub's side         |
-|-------------|---------------------------------------------------|-------------------|------------------------|
-| `deletions` | many records have disappeared from a system       | delete them       | keep them              |
-| `restore`   | a system has gone back to an earlier state        | follow it         | keep the later state   |
-| `gap`       | changes were lost, and the flow cannot be verified | none              | take note of the loss  |
+| kind         | cause                                              | the system's side    | the hub's side        |
+|--------------|----------------------------------------------------|----------------------|-----------------------|
+| `deletions`  | records have disappeared from a system             | delete them          | keep them             |
+| `restore`    | a system has gone back to an earlier state         | follow it            | keep the later state  |
+| `gap`        | changes were lost, and the flow cannot be verified | none                 | take note of the loss |
+| `existing`   | a target has rows of its own under records' keys   | leave them alone     | overwrite them        |
+| `removals`   | the hub would delete rows on its own initiative    | leave them alone     | delete them           |
+| `changed`    | a flow reads other records than before             | read it as it is now | none                  |
+| `identity`   | another system answers at the address              | it has moved         | none                  |
 
 The node that runs the system opens one, and carries out the decision.  The node that merges closes it.
 """
@@ -13,28 +17,46 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Sequence
 from typing import Any, Literal
 
+import msgspec
+
 from crdtsync.hub import state
+from crdtsync.hub.effects import Effect
 from crdtsync.hub.spec import STORE, Field, Flow
 from crdtsync.hub.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
-Kind = Literal["deletions", "restore", "gap"]
+Kind = Literal["deletions", "restore", "gap", "existing", "removals", "changed", "identity"]
 Row = dict[str, Any]
 
 
-def open_conflict(store: State, flow: Flow, kind: Kind, reason: str, *, follow: str = "", keep: str) -> str:
-    """Returns its id.  `follow` and `keep` say what the system's side and the hub's side will do."""
+def open_conflict(
+    store: State,
+    flow: Flow,
+    kind: Kind,
+    reason: str,
+    *,
+    follow: str = "",
+    keep: str = "",
+    always: str = "",
+    effects: Sequence[Effect] = (),
+) -> str:
+    """Returns its id.  `follow` and `keep` say what the system's side and the hub's side will do.
+
+    `effects` are what waits.  `always` says what the system's side allows from then on, if it is chosen with `always`.
+    """
     id, now = state.digest(state.unique_id())[:12], time.time()
-    sides = [{"system": flow.system, "value": follow, "time": now}] if follow else []
-    sides.append({"system": STORE if flow.system == "hub" else "hub", "value": keep, "time": now})
+    answers = {flow.system: follow, STORE if flow.system == "hub" else "hub": keep}
+    sides = [{"system": name, "value": text, "time": now} for name, text in answers.items() if text]
     row = {
         "id": id, "entity": flow.entity, "key": "", "field": "", "kind": kind, "policy": "manual", "sides": sides,
         "value": None, "winner": "", "time": now, "correlation": "", "level": 0, "status": "open", "closed": None,
         "priority": max([0, *(field.priority for field in flow.fields.values())]), "deadline": now + Field().deadline,
-        "by": "", "reason": reason, "flow": flow.name, "cause": reason,
+        "by": "", "reason": reason, "flow": flow.name, "cause": reason, "effects": msgspec.to_builtins(list(effects)),
+        "always": always, "is_always": False,
     }  # fmt: skip
     store.rows.put(state.OPEN_CONFLICTS + id, row)
     log.warning("%s: %s Decide with: crdtsync hub conflicts show %s", flow.name, reason, id)
@@ -43,7 +65,7 @@ def open_conflict(store: State, flow: Flow, kind: Kind, reason: str, *, follow: 
 
 def open_about_gap(store: State, flow: Flow, reason: str) -> None:
     """For a flow that cannot be verified.  One such conflict is enough."""
-    if not open_conflicts_of(store, flow.name):
+    if not open_conflicts_of(store, flow.name, "gap"):
         advice = "The flow cannot be verified, so have what is missing sent again."
         open_conflict(store, flow, "gap", f"{reason} {advice}", keep="Take note of the loss.")
 
@@ -52,15 +74,17 @@ def is_about_flow(row: Row) -> bool:
     return "flow" in row
 
 
-def open_conflicts_of(store: State, flow: str) -> list[Row]:
-    return [row for _, row in store.rows.items(state.OPEN_CONFLICTS) if row.get("flow") == flow]
+def open_conflicts_of(store: State, flow: str, *kinds: Kind) -> list[Row]:
+    rows = (row for _, row in store.rows.items(state.OPEN_CONFLICTS))
+    return [row for row in rows if row.get("flow") == flow and row["kind"] in kinds]
 
 
-def resolve(store: State, row: Row, value: Any, by: str, reason: str) -> None:
+def resolve(store: State, row: Row, value: Any, by: str, reason: str, *, always: bool = False) -> None:
     """`value` is that of the side that a person has chosen."""
     winner = next((side["system"] for side in row["sides"] if side["value"] == value), None)
     if winner is not None:
-        _close(store, row | {"status": "resolved", "value": value, "winner": winner, "by": by, "reason": reason})
+        answer = {"value": value, "winner": winner, "by": by, "reason": reason, "is_always": always}
+        _close(store, row | answer | {"status": "resolved"})
 
 
 def lapse(store: State, id: str, reason: str) -> None:

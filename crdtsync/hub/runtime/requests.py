@@ -29,12 +29,13 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
     if "undo" in request:
         undoing.carry_out(pipeline, request)
     elif "resolve" in request:
-        resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"])
+        always = request.get("always", False)
+        resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], always=always)
     elif request["entity"] in pipeline.mergers:
         erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))
 
 
-def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> None:
+def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, always: bool = False) -> None:
     """Decide an open conflict.  A value that does not fit leaves it open, with the reason."""
     with pipeline.work() as work:
         row = work.get(state.OPEN_CONFLICTS + id)
@@ -42,7 +43,7 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> No
             log.warning("Conflict %s is no longer open, so the resolution by %s is not applied", id, by)
             return
         if flow_conflicts.is_about_flow(row):
-            flow_conflicts.resolve(pipeline.state, row, value, by, reason)
+            flow_conflicts.resolve(pipeline.state, row, value, by, reason, always=always)
             return
         if doubted_counts.is_doubt(row):
             resolve_doubt(pipeline, work, row, value, by, reason)

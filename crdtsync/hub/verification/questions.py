@@ -52,7 +52,7 @@ class Questions:
         held, earlier = self._reverted + self._vanished, self._earlier
         if held and earlier is not None and self._still_covers(earlier, held):
             return Question(earlier.conflict, earlier.records, self._gap_id)
-        for row in flow_conflicts.open_conflicts_of(self._store, self._flow.name):
+        for row in flow_conflicts.open_conflicts_of(self._store, self._flow.name, "deletions", "restore", "gap"):
             reason = "A new conflict replaces it." if held else f"{self._flow.system} agrees with the hub again."
             flow_conflicts.lapse(self._store, row["id"], reason)
         return Question(self._open(), held, self._gap_id) if held else None

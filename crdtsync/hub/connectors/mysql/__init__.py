@@ -46,8 +46,10 @@ from crdtsync.hub.connectors.mysql.replication import Replication
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.settings import Settings
 from crdtsync.hub.connectors.mysql.snapshot import Snapshot
+from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.connectors.sql_rows import SqlConnector
 from crdtsync.hub.spec import Flow, System
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
@@ -55,7 +57,7 @@ RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to 
 AnyWriter = TypeVar("AnyWriter", bound=Writer)
 
 
-class MySQL(Connector):
+class MySQL(SqlConnector):
     Settings = Settings
     Options = table_modes.Options
     serves_partitions = True
@@ -87,6 +89,9 @@ class MySQL(Connector):
 
     def catalogue(self) -> MySQLCatalogue:
         return MySQLCatalogue(self._schema)
+
+    def whole_rows(self) -> MySQLRows:
+        return MySQLRows(self._schema)
 
     def numbering(self) -> MySQLNumbering:
         return MySQLNumbering(self._schema, self._offset_for, partial(self._writer, Inserter))

@@ -59,15 +59,17 @@ from crdtsync.hub.connectors.postgres.renames import Renamer
 from crdtsync.hub.connectors.postgres.replication import Replication
 from crdtsync.hub.connectors.postgres.settings import Options, Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
+from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
 from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS, Writer
 from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.connectors.sql_rows import SqlConnector
 from crdtsync.hub.connectors.table_sources import columns_with_json_null
 from crdtsync.hub.spec import Flow, System
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
 
 
-class Postgres(Connector):
+class Postgres(SqlConnector):
     Settings = Settings
     Options = Options
     serves_partitions = True
@@ -120,6 +122,9 @@ class Postgres(Connector):
 
     def catalogue(self) -> PostgresCatalogue:
         return PostgresCatalogue(self.db)
+
+    def whole_rows(self) -> PostgresRows:
+        return PostgresRows(self.db, self.flows)
 
     def numbering(self) -> PostgresNumbering:
         return PostgresNumbering(self.db, self._offset_for)

@@ -30,6 +30,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.connectors.sql_rows import SqlConnector
 from crdtsync.hub.connectors.sqlite import checks
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
@@ -39,12 +40,13 @@ from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.connectors.sqlite.renames import Renamer
 from crdtsync.hub.connectors.sqlite.scanning import Scanner
 from crdtsync.hub.connectors.sqlite.settings import Settings
+from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
 from crdtsync.hub.connectors.sqlite.writer import Refused, Writer, commit
 from crdtsync.hub.spec import Flow, System
 
 
-class SQLite(Connector):
+class SQLite(SqlConnector):
     Settings = Settings
     marks_own_writes = True
     serves_partitions = True
@@ -76,6 +78,9 @@ class SQLite(Connector):
 
     def catalogue(self) -> SQLiteCatalogue:
         return SQLiteCatalogue(self._database)
+
+    def whole_rows(self) -> SQLiteRows:
+        return SQLiteRows(self._database, self.flows)
 
     def numbering(self) -> SQLiteNumbering:
         return SQLiteNumbering(self._database, self.system.name)

@@ -1,0 +1,27 @@
+"""What a system says about who it is, in terms that all systems share.  `crdtsync.hub.identity` judges it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Mark:
+    """What a hub leaves in a system, so that it recognises the system and notices its own restore."""
+
+    hub: str  # a random id, which is stored with the hub's state
+    system: str  # the system's name in the hub file
+    counter: int  # it only grows, and the hub stores it before it leaves it
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """What `Connector.identity` returns."""
+
+    # The system's own identifiers, by names for people, such as "server" and "database".  A restart, a new password and
+    # ordinary writes change none.  A clone may have the same.
+    ids: Mapping[str, str]
+    address: str  # at which it was reached, without a user or a password
+    marks: Sequence[Mark] = ()  # of all hubs, under any name
+    is_empty: bool = False  # it has none of the flows' records, so that a write can destroy nothing
