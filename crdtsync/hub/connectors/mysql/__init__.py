@@ -29,7 +29,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, Unavailable, Write
+from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import table_modes
 from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.mysql import horizon, lineage

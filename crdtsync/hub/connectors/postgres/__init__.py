@@ -43,7 +43,7 @@ from typing import Any
 
 import psycopg2
 
-from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors import table_modes
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.fences import Fence

@@ -25,7 +25,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.connector import Connector, Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.fences import Fence
