@@ -12,6 +12,7 @@ TEXT = """\
 # A crdtsync hub file.  As it is, it keeps the products of two example SQLite databases in step, in both directions.
 #
 #   crdtsync hub check FILE           tests the file and each connection
+#   crdtsync hub plan FILE            shows what a start would create, change and delete
 #   crdtsync start data --hub FILE    runs it
 #   crdtsync hub status               shows how it is doing
 #

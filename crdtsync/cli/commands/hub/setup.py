@@ -57,7 +57,7 @@ def init(
     else:
         say(f"Wrote {', '.join(map(str, write_starter(file, force=force)))}. Next:")
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
-        say(f"  crdtsync start data --hub {shlex.quote(str(file))}")
+        _suggest_plan_and_start(file)
         say("  crdtsync hub why product:A-1      # in another terminal")
 
 
@@ -73,6 +73,11 @@ def _say_next_steps(file: Path, passwords: dict[str, str]) -> None:
         say(f"  export {variable}=...      # the password from the URL, which is not in the file")
     if has_errors:
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
+    _suggest_plan_and_start(file)
+
+
+def _suggest_plan_and_start(file: Path) -> None:
+    say(f"  crdtsync hub plan {shlex.quote(str(file))}      # what a start would do. It changes nothing")
     say(f"  crdtsync start data --hub {shlex.quote(str(file))}")
 
 

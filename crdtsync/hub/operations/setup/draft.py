@@ -23,6 +23,8 @@ from crdtsync.hub.operations.setup.text import hub_text, systems_text
 from crdtsync.hub.operations.setup.undeclared import undeclared_references
 from crdtsync.hub.operations.starter import refuse_to_replace
 
+KEPT_UNTIL_DECIDED = "Rows that differ from the source's under the same key wait for your decision. Other rows stay."
+
 
 @dataclass
 class Request:
@@ -117,9 +119,7 @@ def _about_target(target: Target, *, two_way: bool) -> Iterator[str]:
     if created := len(target.placements) - len(existing):
         yield f"Tables that the hub will create in {name}: {created}."
     if existing:
-        effect = (
-            "Their rows are merged with the source's." if two_way else "Rows with the source's keys are overwritten."
-        )
+        effect = "Their rows are merged with the source's." if two_way else KEPT_UNTIL_DECIDED
         yield f"{name} has these tables already: {', '.join(each.resource for each in existing)}. {effect}"
     for each in target.placements:
         table = each.subject.table

@@ -10,14 +10,17 @@ from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.targets import Placement, Target
 
-Value = str | bool | Sequence[str] | Mapping[str, "Value"]
+Value = str | bool | float | Sequence[str] | Mapping[str, "Value"]
 
 # Other kinds arrive as the same value from every database.  SQLite returns a float for a decimal.
 FIELD_TYPES = {"decimal": "decimal", "other": "string"}
+READING: dict[str, Value] = {"explicit_deletes_share": 0.5}
+WRITING: dict[str, Value] = {"existing": "ask"}
 HEADER = """\
 # A crdtsync hub file, written by `crdtsync hub init`.  You can edit it.
 #
 #   crdtsync hub check FILE           tests the file and each connection
+#   crdtsync hub plan FILE            shows what a start would create, change and delete
 #   crdtsync start data --hub FILE    runs it
 #   crdtsync hub status               shows how it is doing
 #
@@ -26,7 +29,9 @@ HEADER = """\
 FLOWS = """\
 # entity = "*" stands for every entity that has no flow of its own in the system.
 # all_columns reads and writes every column, new ones too, and not only the listed fields.
-# table_like creates missing tables like those of that system, and adds their new columns."""
+# table_like creates missing tables like those of that system, and adds their new columns.
+# existing = "ask" lets a person decide before the hub overwrites rows that a target had already.
+# explicit_deletes_share = 0.5 does so if over half of a table, and over 100 rows, are deleted within a minute."""
 ENTITIES = """\
 # An entity for each table.  Add one to add a table."""
 TWO_WAY = """\
@@ -45,7 +50,7 @@ def systems_text(addresses: Sequence[Address], *, insecure: bool) -> str:
 
 def hub_text(systems: str, source: Address, subjects: list[Subject], targets: list[Target], *, two_way: bool) -> str:
     reading = {"system": source.name, "entity": "*", "direction": "both" if two_way else "in"}
-    flows = [_table("[[flows]]", {**reading, "all_columns": True})]
+    flows = [_table("[[flows]]", {**reading, "all_columns": True, **READING})]
     for target in targets:
         flows += _target_flows(target, source, "both" if two_way else "out")
     entities = [_entity(subject) for subject in subjects]
@@ -56,7 +61,8 @@ def hub_text(systems: str, source: Address, subjects: list[Subject], targets: li
 def _target_flows(target: Target, source: Address, direction: str) -> Iterator[str]:
     def flow(entity: Value, own: Mapping[str, Value]) -> str:
         keys = {"system": target.address.name, "entity": entity, "direction": direction, **own}
-        return _table("[[flows]]", {**keys, "all_columns": "map" not in own, "table_like": source.name})
+        keys |= {"all_columns": "map" not in own, "table_like": source.name, **WRITING}
+        return _table("[[flows]]", keys | READING if direction == "both" else keys)
 
     differences = {each.subject.name: _differences(each) for each in target.placements}
     if ordinary := [name for name, own in differences.items() if not own]:
@@ -109,7 +115,7 @@ def _key(name: str) -> str:
 
 
 def _value(value: Value) -> str:
-    if isinstance(value, bool):
+    if isinstance(value, bool | float):
         return json.dumps(value)
     if isinstance(value, str):
         return _string(re.sub(r"\$(?=\{\w+(:-[^}]*)?\})", "$$", value))  # or the reader would see a variable
