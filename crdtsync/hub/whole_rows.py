@@ -26,3 +26,7 @@ class CascadedRows:
     table: str
     count: int
     content: Any  # as in `WholeRow`
+    # By resource, the row in a flow's table through which the cascade reaches these, as the event of a scan has it.
+    # A deleted row of such a table has a page of its own, and is among them itself.  So `hub forget` finds it.
+    records: Mapping[str, dict[str, Any]] = field(default_factory=dict)
+    resource: str = ""  # set if the page is such a row

@@ -1,12 +1,26 @@
-"""What the SQL connectors share in reading whole rows with their cascades, and in putting them back."""
+"""What the SQL connectors share in reading whole rows with their cascades, and in putting them back.
+
+| module         | job                                               |
+|----------------|---------------------------------------------------|
+| `sql_dialect`  | what each database's `whole_rows.py` has to offer |
+| `sql_cascade`  | the walk over foreign keys                        |
+| `sql_put_back` | the stored form of rows, and putting them back    |
+"""
 
 from __future__ import annotations
 
-from crdtsync.hub.connector import Connector
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from typing import Any
 
-
-class SqlRows:
-    """Of one database."""
+from crdtsync.hub.connector import Connector, Result, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql_cascade import Cascade, Reached, acting_keys
+from crdtsync.hub.connectors.sql_dialect import Row, SqlRows, Table, Unreadable
+from crdtsync.hub.connectors.sql_put_back import Content, PutBack
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 
 class SqlConnector(Connector):
@@ -14,3 +28,70 @@ class SqlConnector(Connector):
 
     def whole_rows(self) -> SqlRows:
         raise NotImplementedError
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        with self._reading(flow) as (db, table):
+            found: dict[int, list[Row]] = defaultdict(list)
+            for index, row in db.find(flow, table, writes):
+                found[index].append(row)
+            doomed = [(index, row) for index, rows in found.items() if writes[index].deleted for row in rows]
+            counts: Mapping[int, Mapping[str, int]] = {}
+            if doomed and acting_keys(db, table):
+                with closing(Cascade(db, table, doomed, reads_all=False)) as cascade:
+                    counts = cascade.counts()
+            keys, whole = sql.key_columns(flow), list[WholeRow | None]([None] * len(writes))
+            for index, rows in found.items():
+                data = db.data(table, flow.resource, rows[0])
+                whole[index] = WholeRow(data, _own_content(table, keys, rows), dict(counts.get(index, {})))
+            return whole
+
+    def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        deletions = [write for write in writes if write.deleted]
+        with self._reading(flow) as (db, table):
+            doomed = list(db.find(flow, table, deletions))
+            with closing(Cascade(db, table, doomed, reads_all=True)) as cascade:
+                for page in cascade.pages():
+                    key, content = deletions[page.owner].key, _cascaded_content(page)
+                    yield CascadedRows(key, page.table.label, len(page.rows), content, page.records, page.resource)
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        return PutBack(self.whole_rows(), flow, contents).results()
+
+    def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:
+        return list(Content(*content)._replace(mode="fill" if if_blank else "update", names=list(names)))
+
+    def count(self, flow: Flow, at_most: int) -> int:
+        with self._reading(flow) as (db, table):
+            ((count,),) = db.read(table, f"SELECT count(*) FROM (SELECT 1 FROM {table.rows} LIMIT {at_most:d}) t")
+            return int(count)
+
+    @contextmanager
+    def _reading(self, flow: Flow) -> Iterator[tuple[SqlRows, Table]]:
+        """A role that may only write has to go on writing, so for its flows the methods are not implemented."""
+        if getattr(flow.options, "mode", "") == "history":
+            raise NotImplementedError("A history table loses no rows.")
+        db = self.whole_rows()
+        try:
+            with db.session():
+                table = db.table_of(flow.resource)
+                sql.require_columns(flow, table.columns)
+                yield db, table
+        except Unreadable as error:
+            raise NotImplementedError(str(error)) from None
+
+
+def _own_content(table: Table, keys: list[str], rows: list[Row]) -> list[Any]:
+    """Without a unique index, several rows can have the record's key."""
+    if len(rows) == 1:
+        return list(Content(list(table.address), "replace", table.columns, rows, keys, True))
+    return list(Content(list(table.address), "replace", table.columns, rows, table.key or keys, bool(table.key)))
+
+
+def _cascaded_content(page: Reached) -> list[Any]:
+    table, columns, rows = page.table, page.table.columns, page.rows
+    if page.cleared and table.key:  # the rest of such a row stays where it is
+        columns = [name for name in columns if name in table.key or name in page.cleared]
+        places = [table.columns.index(name) for name in columns]
+        rows = [[row[place] for place in places] for row in rows]
+    content = Content(list(table.address), "insert", columns, rows, table.key or page.referring, bool(table.key))
+    return list(content._replace(mode="fill", names=page.cleared) if page.cleared else content)

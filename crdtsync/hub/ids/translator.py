@@ -12,6 +12,7 @@ from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.config.shops import customer_entities
 from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.identities import Identity, Mark
 from crdtsync.hub.ids import origins, restores
 from crdtsync.hub.ids.customers import CustomerTable
 from crdtsync.hub.ids.keys import as_id
@@ -19,10 +20,14 @@ from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.ids.tables import Tables
 from crdtsync.hub.ids.writing import Writer
 from crdtsync.hub.mapping.people import People
+from crdtsync.hub.pages import chunks
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.state import State
 from crdtsync.hub.terms import current_term
+from crdtsync.hub.whole_rows import CascadedRows, WholeRow
+
+PAGES_AT_ONCE = 100  # of a cascade, whose ids are looked up together
 
 
 def connect(
@@ -65,6 +70,12 @@ class Translator(Connector):
 
     def data_epoch(self, flow: Flow) -> str:
         return self._inner.data_epoch(flow)
+
+    def identity(self) -> Identity:
+        return self._inner.identity()
+
+    def leave_mark(self, mark: Mark) -> bool:
+        return self._inner.leave_mark(mark)
 
     def catalogue(self) -> Catalogue:
         return self._inner.catalogue()
@@ -138,6 +149,53 @@ class Translator(Connector):
         if flow.inbound and (customers := self._customer_table(flow.entity)) is not None:
             customers.meet(events, self._adding_pairs, is_log=False)
         return self._reader.present(events)
+
+    # -- whole rows, whose `content` has the database's own ids
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        if not self._translates(flow):
+            return self._inner.look_up(flow, writes)
+        located = self._located(flow, writes)
+        rows = zip(located, self._inner.look_up(flow, list(located.values())), strict=True)
+        found = {place: row for place, row in rows if row is not None}
+        events = self._reader.present([Event(flow.resource, row.data) for row in found.values()])
+        for row, event in zip(found.values(), events, strict=True):
+            row.data = event.data
+        return [found.get(place) for place in range(len(writes))]
+
+    def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        located = list(self._located(flow, writes).values()) if self._translates(flow) else writes
+        for pages in chunks(self._inner.cascaded_rows(flow, located), PAGES_AT_ONCE):
+            rows = [Event(resource, data) for page in pages for resource, data in page.records.items()]
+            events = iter(self._reader.present(rows))
+            for page in pages:
+                yield dataclasses.replace(page, records={resource: next(events).data for resource in page.records})
+
+    def _located(self, flow: Flow, writes: Sequence[Write]) -> dict[int, Write]:
+        """By place, the writes whose keys have ids, with those in `key_data`."""
+        table = self._tables.columns[flow.resource]
+        entities = table.references | ({table.id: flow.entity} if table.id else {})
+        keys = {place: dict(write.key_data) for place, write in enumerate(writes)}
+        for column, entity in entities.items():
+            if not any(column in key for key in keys.values()):
+                continue
+            if self._in_transaction and entity in self._unusable:
+                raise self._unusable[entity]
+            if (pairs := self._tables.pairs(entity)) is not None:
+                ids = pairs.ids({str(key[column]) for key in keys.values()})[0]
+                known = ((place, key, ids.get(str(key[column]))) for place, key in keys.items())
+                keys = {place: key | {column: str(id)} for place, key, id in known if id is not None}
+        return {place: dataclasses.replace(writes[place], key_data=key) for place, key in keys.items()}
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        """A pair outlasts its row, so a row that returns is the same record."""
+        return self._inner.put_back(flow, contents)
+
+    def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:
+        return self._inner.part_of(content, names, if_blank=if_blank)
+
+    def count(self, flow: Flow, at_most: int) -> int:
+        return self._inner.count(flow, at_most)
 
     # -- writing
 

@@ -1,11 +1,241 @@
-"""Reads whole rows with their cascades, and puts them back."""
+"""Reads whole rows with their cascades, and puts them back.  A value is kept as the bytes that the server sends."""
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from functools import cached_property
+from typing import Any
+
+import pymysql
+
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.mysql import refusals, values
+from crdtsync.hub.connectors.mysql.charsets import UTF8
+from crdtsync.hub.connectors.mysql.database import (
+    DENIED,
+    error_number,
+    error_text,
+    quote,
+    text_literal,
+    unavailable_on_error,
+)
+from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
+from crdtsync.hub.connectors.mysql.rows import RowFormat, Source
 from crdtsync.hub.connectors.mysql.schema import Schema
-from crdtsync.hub.connectors.sql_rows import SqlRows
+from crdtsync.hub.connectors.mysql.tables import Name, Relation
+from crdtsync.hub.connectors.mysql.writer import PACKET_MARGIN
+from crdtsync.hub.connectors.sql_dialect import (
+    ACTIONS,
+    CONSTANT,
+    Address,
+    ForeignKey,
+    Refused,
+    Row,
+    SqlRows,
+    Table,
+    Unreadable,
+)
+from crdtsync.hub.spec import Flow
+
+# It shows the tables on which the user has any privilege.  MariaDB opens each, so its own are left out.
+REFERRERS = """
+    SELECT DISTINCT referenced_table_schema, referenced_table_name, table_schema, table_name
+    FROM information_schema.key_column_usage WHERE referenced_table_name IS NOT NULL
+        AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+"""
+AS_TEXT = ("json", "time", *values.TEMPORAL, "uuid", "inet4", "inet6")  # the types that are sent as text in any case
 
 
 class MySQLRows(SqlRows):
     def __init__(self, schema: Schema) -> None:
-        self._schema = schema
+        self._schema, self._db, self._tables = schema, schema.db, schema.tables
+        self._relations: dict[Address, Relation] = {}
+        self._sources: dict[str, Source] = {}  # by resource
+
+    def session(self) -> AbstractContextManager[None]:
+        return unavailable_on_error()
+
+    # -- tables
+
+    def _address(self, name: Name) -> Address:
+        """Without the connection's own database, which may get another name in a move."""
+        return ("", name[1]) if name == self._tables.name_of(name[1]) else name
+
+    def _source(self, resource: str) -> Source:
+        if resource not in self._sources:
+            self._sources[resource] = self._schema.source(resource)
+        return self._sources[resource]
+
+    def table_of(self, resource: str) -> Table:
+        relation = self._source(resource).table
+        self._relations[self._address(relation.name)] = relation
+        return self.table(self._address(relation.name))
+
+    def _relation(self, address: Address) -> Relation:
+        if address not in self._relations:
+            with _unreadable_if_denied(_label(address)):
+                found = self._tables.find(self._tables.folded((address[0] or self._db.address.database, address[1])))
+            if found is None:
+                raise Unreadable(f"The database has no table {_label(address)}.")
+            self._relations[address] = found
+        return self._relations[address]
+
+    def table(self, address: Address) -> Table:
+        relation = self._relation(address)
+        columns = relation.columns
+        return Table(
+            address,
+            _label(address),
+            relation.sql,
+            relation.sql,
+            list(columns),
+            key=next((index.columns for index in relation.row_keys), []),
+            computed={name for name, column in columns.items() if column.is_computed},
+            nullable={name for name, column in columns.items() if column.nullable},
+        )
+
+    def resources(self) -> dict[Address, str]:
+        names = (flow.resource for flow in self._schema.flows if flow.options.mode == "table")
+        return {self._address(self._tables.name_of(name)): name for name in names}
+
+    @cached_property
+    def _referrers(self) -> dict[Name, list[Name]]:
+        """By table, those that have a foreign key to it."""
+        referrers: dict[Name, list[Name]] = defaultdict(list)
+        for row in list(self._db.raw_rows(REFERRERS)):
+            names, folded = [bytes(name).decode() for name in row], self._tables.folded
+            referrers[folded((names[0], names[1]))].append(folded((names[2], names[3])))
+        return referrers
+
+    def foreign_keys_to(self, table: Table) -> list[ForeignKey]:
+        name, keys = self._relations[table.address].name, []
+        for child in map(self._address, self._referrers.get(name, ())):
+            try:
+                relation = self._relation(child)
+            except Unreadable:  # so nothing says what the foreign key does
+                keys.append(ForeignKey(child, _label(child), (), table.rows, (), "delete"))
+                continue
+            for each in (each for each in relation.references if each.table == name):
+                referenced, action = _spelled(each.referenced, table), ACTIONS.get(each.on_delete, "none")
+                keys.append(ForeignKey(child, _label(child), each.columns, table.rows, referenced, action))
+        return keys
+
+    # -- reading
+
+    def find(self, flow: Flow, table: Table, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
+        relation = self._relations[table.address]
+        columns = KeyColumns(relation, sql.key_columns(flow))
+        wanted: dict[Key, list[int]] = defaultdict(list)
+        for index, write in enumerate(writes):
+            try:
+                key = columns.stored(write.key_data)
+            except (values.Unfit, UnicodeError):
+                continue
+            if columns.fits(key):
+                wanted[key].append(index)
+        key_format = RowFormat(relation, columns.names, self._schema.charsets)
+        places = [table.columns.index(name) for name in columns.names]
+        rows = self._find(table, columns, list(wanted))
+        keys = (columns.of_row(key_format.parse([row[place] for place in places])) for row in rows)
+        return [(index, row) for key, row in zip(keys, rows, strict=True) for index in wanted.get(key, ())]
+
+    def _find(self, table: Table, columns: KeyColumns, keys: list[Key]) -> list[Row]:
+        """A key with characters that its column cannot hold fails the query, so the halves are tried."""
+        select = f"SELECT {self.selections(table, table.columns)} FROM {table.rows} WHERE "
+        try:
+            return [row for condition in columns.any_of(keys) for row in self.read(table, select + condition)]
+        except pymysql.MySQLError as error:
+            if not refusals.blames_the_row(error):
+                raise
+        half = len(keys) // 2
+        return self._find(table, columns, keys[:half]) + self._find(table, columns, keys[half:]) if half else []
+
+    def read(self, table: Table, statement: str) -> Iterator[Row]:
+        with _unreadable_if_denied(table.label):
+            yield from map(list, self._db.raw_rows(statement))
+
+    def data(self, table: Table, resource: str, row: Row) -> dict[str, Any]:
+        return self._source(resource).format.parse(row)
+
+    # -- writing
+
+    @contextmanager
+    def attempt(self, flow: Flow) -> Iterator[None]:
+        with unavailable_on_error(), self._refused_on_error(flow), self._db.transaction():
+            yield
+
+    @contextmanager
+    def _refused_on_error(self, flow: Flow) -> Iterator[None]:
+        try:
+            yield
+        except (pymysql.MySQLError, values.Unfit) as error:
+            is_denied = isinstance(error, pymysql.MySQLError) and error_number(error) in DENIED
+            if not (is_denied or refusals.blames_the_row(error)):
+                raise
+            result = refusals.rejection(error, self._db.server, flow)
+            reason = refusals.QUOTED_VALUE.sub("'...'", result.reason)  # any column may hold personal data
+            raise Refused(Result("rejected", reason, curable=result.curable)) from None
+
+    def run(self, statements: Iterable[str]) -> None:
+        listed = list(statements)
+        if any(len(each.encode()) > self._db.server.packet_max - PACKET_MARGIN for each in listed):
+            raise values.Unfit("it is larger than the server's max_allowed_packet")
+        self._db.run(listed)
+
+    # -- SQL
+
+    def quote(self, name: str) -> str:
+        return quote(name)
+
+    def selection(self, table: Table, name: str) -> str:
+        return values.selection(self._relations[table.address].columns[name])
+
+    def literal(self, table: Table, name: str, value: Any) -> str:
+        if value is None:
+            return "NULL"
+        column = self._relations[table.address].columns[name]
+        if column.type in values.NUMBERS:
+            return values.literal(column, value.decode(errors="replace"))
+        if column.charset in UTF8 or (column.charset is None and column.type in AS_TEXT):
+            return text_literal(value.decode(errors="replace"))
+        return f"_{column.charset} X'{value.hex()}'" if column.charset else f"X'{value.hex()}'"
+
+    def has_value(self, table: Table, name: str, value: Any) -> str:
+        return f"CAST({self.selection(table, name)} AS BINARY) = X'{value.hex()}'"
+
+    def has_default(self, table: Table, name: str) -> str:
+        """MariaDB prints a default as SQL.  MySQL prints a constant bare, and marks the others."""
+        column = self._relations[table.address].columns[name]
+        if column.default is None:
+            return "TRUE" if column.is_numbered else "FALSE"
+        if self._db.server.is_mariadb:
+            is_constant = bool(CONSTANT.fullmatch(column.default))
+        else:
+            is_constant = "DEFAULT_GENERATED" not in column.extra
+        return f"{quote(name)} = DEFAULT({quote(name)})" if is_constant else "TRUE"
+
+    def one_row(self, table: Table, condition: str) -> str:
+        return f"{condition} LIMIT 1"
+
+
+def _label(address: Address) -> str:
+    return ".".join(filter(None, address))
+
+
+def _spelled(names: Iterable[str], table: Table) -> list[str]:
+    """A foreign key can spell a column in another case than its table does."""
+    spellings = {name.lower(): name for name in table.columns}
+    return [spellings.get(name.lower(), name) for name in names]
+
+
+@contextmanager
+def _unreadable_if_denied(label: str) -> Iterator[None]:
+    try:
+        yield
+    except pymysql.MySQLError as error:
+        if error_number(error) not in DENIED:
+            raise
+        raise Unreadable(f"The hub cannot read all of {label}: {error_text(error)}.") from None

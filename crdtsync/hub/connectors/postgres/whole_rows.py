@@ -1,14 +1,272 @@
-"""Reads whole rows with their cascades, and puts them back."""
+"""Reads whole rows with their cascades, and puts them back.  A value is kept as PostgreSQL's own text for it."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any
 
-from crdtsync.hub.connectors.postgres.database import Database
-from crdtsync.hub.connectors.sql_rows import SqlRows
+import psycopg2
+
+from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.postgres import values
+from crdtsync.hub.connectors.postgres.database import (
+    Database,
+    MissingTable,
+    NotATable,
+    Relation,
+    Transaction,
+    explain,
+    tree_sql,
+    unavailable_on_error,
+)
+from crdtsync.hub.connectors.postgres.rowsets import row_sets
+from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS
+from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql_dialect import (
+    ACTIONS,
+    CONSTANT,
+    Address,
+    ForeignKey,
+    Refused,
+    Row,
+    SqlRows,
+    Table,
+    Unreadable,
+)
 from crdtsync.hub.spec import Flow
+
+FETCH_FIRST, FETCH_MAX, FETCH_BYTES = 64, 8192, 2 << 20  # the number of rows doubles while they are small
+SCRIPT_CHARACTERS = 1_000_000  # of the statements in one round trip
+# Classes of SQLSTATE: a privilege or an operator is missing, or a value cannot be sent.
+UNREADABLE = ("42", "22", "0A")
+_NAMES = """ARRAY(SELECT attname::text FROM unnest({1}) WITH ORDINALITY k (number, rank)
+    JOIN pg_attribute ON attrelid = {0} AND attnum = number ORDER BY rank)"""
+# Also those to a partition of the table, or to the table whose partition it is.
+FOREIGN_KEYS = f"""
+    SELECT nspname, child.relname, pg_table_is_visible(child.oid), has_schema_privilege(n.oid, 'usage'),
+        {_NAMES.format("conrelid", "conkey")},
+        CASE parent.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || parent.oid::regclass::text,
+        {_NAMES.format("confrelid", "confkey")},
+        CASE confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' END,
+        row_security_active(child.oid)
+    FROM pg_constraint JOIN pg_class child ON child.oid = conrelid JOIN pg_class parent ON parent.oid = confrelid
+        JOIN pg_namespace n ON n.oid = child.relnamespace
+    WHERE contype = 'f' AND conparentid = 0 AND confrelid = ANY (ARRAY(
+        SELECT oid FROM ({tree_sql("$1::oid")}) tree UNION SELECT relid::oid FROM pg_partition_ancestors($1::oid)))
+    ORDER BY pg_constraint.oid
+"""
+# A column's default is its own, that of its domain, or its identity.
+DEFAULTS = """
+    SELECT attname, attidentity, coalesce(pg_get_expr(adbin, adrelid), typdefault, 'NULL')
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+    WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped
+"""
 
 
 class PostgresRows(SqlRows):
+    insert_option = "OVERRIDING SYSTEM VALUE"
+
     def __init__(self, db: Database, flows: Sequence[Flow]) -> None:
         self._db, self._flows = db, flows
+        self._relations: dict[Address, Relation] = {}
+        self._by_resource: dict[str, Relation] = {}
+        self._labels: dict[Address, str] = {}
+        self._closed: set[Address] = set()  # tables in schemas that the role may not use
+        self._foreign_keys: dict[Address, list[ForeignKey]] = {}
+        self._defaults: dict[Address, dict[str, tuple[str, str]]] = {}
+
+    def session(self) -> AbstractContextManager[None]:
+        return unavailable_on_error()
+
+    # -- tables
+
+    def table_of(self, resource: str) -> Table:
+        relation = self._relation_of(resource)
+        address = (relation.schema, relation.name)
+        self._relations[address], self._labels[address] = relation, resource
+        return self.table(address)
+
+    def _relation_of(self, resource: str) -> Relation:
+        if resource not in self._by_resource:
+            self._by_resource[resource] = self._db.table(resource)
+        return self._by_resource[resource]
+
+    def table(self, address: Address) -> Table:
+        label = self._labels.get(address, ".".join(address).removeprefix("public."))
+        if address in self._closed:
+            raise Unreadable(f"The role may not use the schema of {label}.")
+        if address not in self._relations:
+            try:
+                self._relations[address] = self._db.table(".".join(address))
+            except (MissingTable, NotATable):
+                raise Unreadable(f"The database has no table {label}.") from None
+        relation = self._relations[address]
+        columns = relation.columns
+        return Table(
+            address,
+            label,
+            relation.sql,
+            relation.rows,
+            list(columns),
+            key=next((index.columns for index in relation.row_keys), []),
+            computed={name for name, column in columns.items() if column.generated},
+            nullable={name for name, column in columns.items() if not column.not_null},
+        )
+
+    def resources(self) -> dict[Address, str]:
+        """Not by to_regclass, which fails for a schema that the role may not use."""
+        names = list(dict.fromkeys(flow.resource for flow in self._flows if flow.options.mode == "table"))
+        query = """
+            SELECT nspname, relname, name FROM unnest(%s::text[]) name, pg_class c
+                JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE relname = ANY (ARRAY[name, substr(name, strpos(name, '.') + 1)]::name[])
+                AND (name = nspname || '.' || relname OR name = relname AND pg_table_is_visible(c.oid))"""
+        return {(schema, table): name for schema, table, name in self._db.query(query, names)}
+
+    def foreign_keys_to(self, table: Table) -> list[ForeignKey]:
+        if table.address not in self._foreign_keys:
+            oid = str(self._relations[table.address].oid)
+            rows = self._db.prepared("crdtsync_foreign_keys", FOREIGN_KEYS, oid)
+            self._foreign_keys[table.address] = [self._foreign_key(row) for row in rows]
+        return self._foreign_keys[table.address]
+
+    def _foreign_key(self, row: Sequence[Any]) -> ForeignKey:
+        schema, name, is_visible, may_use, columns, parent_rows, referenced, action, has_policies = row
+        label = self._labels.setdefault((schema, name), name if is_visible else f"{schema}.{name}")
+        if not may_use:
+            self._closed.add((schema, name))
+        on_delete = ACTIONS.get(action, "none")
+        return ForeignKey((schema, name), label, columns, parent_rows, referenced, on_delete, has_policies)
+
+    def _defaults_of(self, table: Table) -> dict[str, tuple[str, str]]:
+        """By column, its kind of identity and its default in SQL."""
+        if table.address not in self._defaults:
+            rows = self._db.query(DEFAULTS, self._relations[table.address].oid)
+            self._defaults[table.address] = {name: (identity, default) for name, identity, default in rows}
+        return self._defaults[table.address]
+
+    def fixed_columns(self, table: Table) -> Collection[str]:
+        return [name for name, (identity, _) in self._defaults_of(table).items() if identity == "a"]
+
+    # -- reading
+
+    def find(self, flow: Flow, table: Table, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
+        relation, keys = self._relations[table.address], sql.key_columns(flow)
+        found = self._find(table, keys, writes, list(range(len(writes))))
+        # A write leaves the row of a key alone that the table only takes for the same.
+        exact = [(name, table.columns.index(name)) for name in keys if relation.columns[name].lenient]
+        return [(at, row) for at, row in found if all(row[place] == writes[at].key_data[name] for name, place in exact)]
+
+    def _find(self, table: Table, keys: list[str], writes: Sequence[Write], batch: list[int]) -> list[tuple[int, Row]]:
+        """A key that does not fit its column fails the query, so the halves are tried."""
+        columns = ", ".join(f"t.{quote(name)}" for name in table.columns)
+        try:
+            found: list[tuple[int, Row]] = []
+            for rows in row_sets(self._db, self._relations[table.address], keys, writes, batch, [{}] * len(batch)):
+                same = " AND ".join(f"t.{quote(name)} = {rows.columns[name]}" for name in keys)
+                same += f" AND t.{quote(keys[0])} = ANY ({rows.key_array})" if rows.key_array else ""
+                select = f"SELECT v.n, {columns} FROM {rows.relation} JOIN {table.rows} t ON {same}"
+                with self._reading():
+                    found += [(int(row[0]), row[1:]) for row in self._texts(select)]
+            return found
+        except (psycopg2.DataError, psycopg2.IntegrityError, ValueError):
+            if len(batch) == 1:
+                return []
+        except psycopg2.ProgrammingError as error:
+            raise _unreadable(table, error) from None
+        half = len(batch) // 2
+        return self._find(table, keys, writes, batch[:half]) + self._find(table, keys, writes, batch[half:])
+
+    def read(self, table: Table, statement: str) -> Iterator[Row]:
+        try:
+            with self._reading():
+                count = FETCH_FIRST
+                declare = f"DECLARE crdtsync_rows NO SCROLL CURSOR FOR {statement}"
+                rows = self._texts(f"{declare}; FETCH {count} FROM crdtsync_rows")
+                while len(rows) == count:
+                    yield from rows
+                    size = sum(len(value) for row in rows for value in row if value)
+                    count = min(2 * count, FETCH_MAX) if size < FETCH_BYTES else max(count // 2, 1)
+                    rows = self._texts(f"FETCH {count} FROM crdtsync_rows")
+                yield from rows
+        except psycopg2.Error as error:
+            if not (error.pgcode or "").startswith(UNREADABLE):
+                raise
+            raise _unreadable(table, error) from None
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        """It always rolls back, so no error, lock or setting outlasts it."""
+        db, is_nested = self._db, self._db.in_transaction
+        db.query("SAVEPOINT crdtsync_read" if is_nested else "BEGIN")
+        try:
+            yield
+        finally:
+            if db.in_transaction:
+                db.query("ROLLBACK TO crdtsync_read; RELEASE crdtsync_read" if is_nested else "ROLLBACK")
+
+    def _texts(self, statement: str) -> list[Row]:
+        db = self._db
+        if not db.unchecked_codec:
+            return list(map(list, db.texts(statement)))
+        return [[text and db.storable(text) for text in row] for row in db.texts(statement)]
+
+    def data(self, table: Table, resource: str, row: Row) -> dict[str, Any]:
+        codec = self._db.unchecked_codec
+        texts = [v.decode(codec, "surrogateescape") if type(v) is bytes else v for v in row] if codec else row
+        return values.parse_row(self._relation_of(resource).parsers, texts)
+
+    # -- writing
+
+    @contextmanager
+    def attempt(self, flow: Flow) -> Iterator[None]:
+        try:
+            with Transaction(self._db) as transaction:
+                transaction.query("SELECT" if self._db.is_joined else "SET CONSTRAINTS ALL DEFERRED")
+                yield
+        except psycopg2.Error as error:
+            if not (error.pgcode or "").startswith((*REFUSALS, "42")):
+                raise Unavailable(explain(error)) from None
+            reason = (error.diag.message_primary or "").partition(': "')[0]  # the rest quotes the row's values
+            curable = error.pgcode in CURABLE
+            raise Refused(Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=curable)) from None
+
+    def run(self, statements: Iterable[str]) -> None:
+        script = ""
+        for statement in statements:
+            script += f"{statement};"
+            if len(script) > SCRIPT_CHARACTERS:
+                self._db.query(script)
+                script = ""
+        if script:
+            self._db.query(script)
+
+    # -- SQL
+
+    def literal(self, table: Table, name: str, value: Any) -> str:
+        """A cast to a type with a length would cut a value off, if the column has become shorter."""
+        if value is None:
+            return "NULL"
+        kind, text = self._relations[table.address].columns[name].type, self._db.text_literal(value)
+        return text if "(" in kind else f"{text}::{kind}"
+
+    def has_value(self, table: Table, name: str, value: Any) -> str:
+        return self._prints_like(table, name, self._db.text_literal(value))
+
+    def has_default(self, table: Table, name: str) -> str:
+        identity, default = self._defaults_of(table)[name]
+        return "true" if identity or not CONSTANT.fullmatch(default) else self._prints_like(table, name, default)
+
+    def _prints_like(self, table: Table, name: str, value: str) -> str:
+        """Some types, such as json, have no equality."""
+        return f"{quote(name)}::text = ({value})::{self._relations[table.address].columns[name].type}::text"
+
+    def one_row(self, table: Table, condition: str) -> str:
+        return f"(tableoid, ctid) = (SELECT tableoid, ctid FROM {table.rows} WHERE {condition} LIMIT 1)"
+
+
+def _unreadable(table: Table, error: psycopg2.Error) -> Unreadable:
+    reason = (error.diag.message_primary or "").partition(': "')[0]
+    return Unreadable(f"The hub cannot read all of {table.label}: {reason}.")

@@ -1,0 +1,149 @@
+"""What a database has to offer for its whole rows to be read and put back.  `sql_rows.py` builds on it."""
+
+from __future__ import annotations
+
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Any, Literal, NamedTuple
+
+from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.spec import Flow
+
+Address = tuple[str, str]  # of a table: its schema, which may be empty, and its name
+Row = list[Any]  # values in a form of the dialect's choice, which the hub can store and which loses nothing
+Action = Literal["delete", "change", "none"]
+
+ACTIONS: dict[str, Action] = {"CASCADE": "delete", "SET NULL": "change", "SET DEFAULT": "change"}
+KEYS_AT_ONCE = 500  # in one condition
+# A default that is the same for every row, as the three databases print it.
+CONSTANT = re.compile(r"\(?(?:b?'(?:[^']|'')*'|[-+]?[\d.]+|true|false|null)\)?(?:::[\w .\"\[\]]+)*", re.IGNORECASE)
+
+
+class Unreadable(Exception):
+    """The role may not read a table or one of its columns, or the table is gone."""
+
+
+class Refused(Exception):
+    """The database has refused a row that was to be put back."""
+
+    def __init__(self, result: Result) -> None:
+        super().__init__(result.reason)
+        self.result = result
+
+
+@dataclass
+class Table:
+    address: Address
+    label: str  # its name for a person
+    sql: str  # its name in an INSERT
+    rows: str  # and in other statements
+    columns: list[str]
+    key: list[str]  # columns that tell all rows apart; empty if there are none
+    computed: Collection[str]  # the columns that cannot be written
+    nullable: Collection[str]
+
+
+class ForeignKey(NamedTuple):
+    child: Address
+    label: str  # of the child
+    columns: Sequence[str]
+    parent_rows: str  # as `Table.rows`.  It can be a partition of the table that was asked about, or its whole
+    referenced: Sequence[str]
+    on_delete: Action
+    hides_rows: bool = False  # the role may see only some of the child's rows
+
+
+class SqlRows(ABC):
+    """One database, for one call of the connector.  So it may keep what it has learnt of the tables."""
+
+    insert_option = ""  # stands before VALUES
+
+    @abstractmethod
+    def session(self) -> AbstractContextManager[None]:
+        """The other methods are called within it or `attempt`.  Both turn the server's errors into Unavailable."""
+
+    # -- tables
+
+    @abstractmethod
+    def table_of(self, resource: str) -> Table:
+        """Raises Unavailable if there is none."""
+
+    @abstractmethod
+    def table(self, address: Address) -> Table:
+        """Raises Unreadable."""
+
+    @abstractmethod
+    def resources(self) -> dict[Address, str]:
+        """The tables of the system's flows."""
+
+    @abstractmethod
+    def foreign_keys_to(self, table: Table) -> list[ForeignKey]:
+        """Those that refer to it now."""
+
+    def fixed_columns(self, table: Table) -> Collection[str]:
+        """Those that an INSERT can set, but not an UPDATE."""
+        return ()
+
+    # -- reading.  An error must leave an open transaction usable
+
+    @abstractmethod
+    def find(self, flow: Flow, table: Table, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
+        """The rows under the writes' keys, each with the index of its write.  Raises Unreadable."""
+
+    @abstractmethod
+    def read(self, table: Table, statement: str) -> Iterator[Row]:
+        """The rows of a query of a table, as they arrive.  Take all before the next call.  Raises Unreadable."""
+
+    @abstractmethod
+    def data(self, table: Table, resource: str, row: Row) -> dict[str, Any]:
+        """A row with all columns, as the event of a scan has it."""
+
+    # -- writing
+
+    @abstractmethod
+    def attempt(self, flow: Flow) -> AbstractContextManager[None]:
+        """The statements within it take effect together.  Raises Refused if a row is at fault."""
+
+    @abstractmethod
+    def run(self, statements: Iterable[str]) -> None:
+        """Within `attempt`."""
+
+    # -- SQL
+
+    def quote(self, name: str) -> str:
+        return sql.quote(name)
+
+    def selection(self, table: Table, name: str) -> str:
+        """For `read` to return a column's value."""
+        return self.quote(name)
+
+    @abstractmethod
+    def literal(self, table: Table, name: str, value: Any) -> str:
+        """For a value that `read` has returned."""
+
+    @abstractmethod
+    def has_value(self, table: Table, name: str, value: Any) -> str:
+        """The condition that a column of any type has exactly this value, which is not NULL."""
+
+    @abstractmethod
+    def has_default(self, table: Table, name: str) -> str:
+        """The condition that a column has its default.  Any value may be one that is computed for each row."""
+
+    @abstractmethod
+    def one_row(self, table: Table, condition: str) -> str:
+        """What follows WHERE in an UPDATE of just one of the rows that meet a condition."""
+
+    def selections(self, table: Table, names: Iterable[str]) -> str:
+        return ", ".join(self.selection(table, name) for name in names)
+
+    def any_of(self, table: Table, names: Sequence[str], keys: Sequence[Row]) -> str:
+        """The condition for the rows that have one of up to `KEYS_AT_ONCE` keys in these columns."""
+        if len(names) == 1:
+            return f"{self.quote(names[0])} IN ({', '.join(self.literal(table, names[0], key[0]) for key in keys)})"
+        pairs = (zip(names, key, strict=True) for key in keys)
+        equal = (" AND ".join(f"{self.quote(n)} = {self.literal(table, n, v)}" for n, v in key) for key in pairs)
+        return f"({' OR '.join(equal)})"
