@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,3 +25,12 @@ class Identity:
     address: str  # at which it was reached, without a user or a password
     marks: Sequence[Mark] = ()  # of all hubs, under any name
     is_empty: bool = False  # it has none of the flows' records, so that a write can destroy nothing
+    # The rest is for databases, which have clones and standbys.
+    are_ids_unique: bool = True  # False if an unrelated system may well have the same, as with MariaDB's `server_id`
+    renewable_ids: Sequence[str] = ()  # the names of those that a restore within the same server changes
+    instance: str = ""  # the same at all addresses of one running server or file.  A clone has another
+    history: str = ""  # names its line of history, which a promotion ends
+    predecessors: Sequence[str] = ()  # each `history` that it has followed as a standby
+    promoted: float | None = None  # when its `history` began, or later, by this machine's clock
+    ids_in_position: Mapping[str, str] = field(default_factory=dict)  # those that `Connector.stream_position` names
+    is_past_position: bool = False  # the hub has confirmed more of its log than `Connector.stream_position` has

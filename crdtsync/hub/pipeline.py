@@ -37,6 +37,7 @@ from crdtsync.hub.commit.forks import Forks
 from crdtsync.hub.config import shops
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.edits.slow_reads import SlowReads
+from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.links.edit import ACCUMULATING
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.boundaries import Boundaries
@@ -114,6 +115,7 @@ class Pipeline:
         self._forks = Forks(self.state, self.copies, self.mergers)
         self.lock = FairLock()
         self.slow_reads = SlowReads()
+        self.witnesses = Witnesses()
         self.in_flight: dict[str, list[Item]] = {}  # by link prefix, the two-way writes that await their results
         self.unanswered_at: dict[str, float] = {}  # by link prefix, when two-way writes last failed to get a result
         self.unfollowed: set[str] = set()  # entities whose writes through the API the merger has yet to catch up with

@@ -13,6 +13,7 @@ from typing import Any
 from crdtsync import errors
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connector_faults import ConnectorBug, describe
+from crdtsync.hub.identity.guard import Guard
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_merged
@@ -67,6 +68,7 @@ class Worker:
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
         self.lender: Callable[[], Worker | None] = lambda: None  # a thread that does its job now, if any
         self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
+        self.guard: Guard | None = None  # of its system, if that can tell who it is.  Set it before `start`
         self.stand_in: Connector | None = None  # while it is set, `connector` returns it
         self.has_record: Callable[[Flow, str], bool] = self._has_record  # for its connector
         self._job, self._stopping = job, threading.Event()
@@ -75,14 +77,37 @@ class Worker:
 
     @property
     def connector(self) -> Connector:
-        """This thread's instance, which is replaced after a failure."""
+        """This thread's instance, which is replaced after a failure.
+
+        Raises Unavailable if the system cannot be shown to be the one that the hub knows.
+        """
         if (lender := self.lender()) is not None:
             return lender.connector
         if self.stand_in is not None:
             return self.stand_in
+        if self.guard is not None:
+            self.guard.require_no_doubt()
         if self._connector is None:
             self._connector = connect(self.pipeline.config, self.system, self.pipeline.state, self.has_record)
+            try:
+                self._admit(self._connector)
+            except BaseException:
+                self.disconnect()
+                raise
         return self._connector
+
+    def _admit(self, connector: Connector) -> None:
+        """Stored webhooks need no connection, so only a doubt holds them up, and not a system that is down."""
+        try:
+            if self.guard is not None:
+                self.guard.admit(connector, has_failed=self.failures > 0)
+        except Unavailable:
+            if self._is_in_doubt or not self.name.startswith("inbox/"):
+                raise
+
+    @property
+    def _is_in_doubt(self) -> bool:
+        return self.guard is not None and bool(self.guard.doubt)
 
     def _has_record(self, flow: Flow, key: str) -> bool:
         return has_record(self.pipeline.state, flow.entity, key)
@@ -140,6 +165,10 @@ class Worker:
                     self.state = "paused"
                     self.disconnect()
                     self.sleep(WAKE)
+                elif self._is_in_doubt:
+                    self.state = "waiting"
+                    self.disconnect()
+                    self.sleep(WAKE)
                 elif self.is_held():
                     self.state = "waiting"
                     self.sleep(WAKE / 4)
@@ -167,6 +196,8 @@ class Worker:
 
     def failed(self, error: Exception) -> float:
         """Count and log a failure.  Returns how long to wait."""
+        if self._is_in_doubt:  # the status reports that once, and no backoff should follow the answer
+            return WAKE
         flow = self.flows[0] if self.flows else DEFAULTS
         message = self.message_for(error)
         self.failures += 1

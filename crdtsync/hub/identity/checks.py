@@ -1,12 +1,46 @@
-"""Compares who answers at a system's address with whom the hub knows there."""
+"""Compares who answers at a system's address with whom the hub knows there.  Nothing is changed."""
 
 from __future__ import annotations
 
-from crdtsync.hub import state
-from crdtsync.hub.connector import Connector
+from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.identities import Identity
+from crdtsync.hub.identity import judgement, known
+from crdtsync.hub.identity.judgement import Use, Verdict
+from crdtsync.hub.identity.known import Known
 from crdtsync.hub.state import State
 
 
+def identify(connector: Connector) -> Identity | None:
+    """None if the connector cannot tell.  May raise Unavailable."""
+    try:
+        return connector.identity() if connector.can("identity") else None
+    except NotImplementedError:
+        return None
+
+
+def verdict_on(store: State, connector: Connector, before: Known | None, found: Identity) -> Verdict:
+    """Load `before` before `found` is read, or a mark that is left meanwhile would seem to be missing."""
+    if before is None:
+        return judgement.judge_by_position(found)
+    use = Use(any(flow.inbound for flow in connector.flows), connector.keeps_only_copies)
+    return judgement.judge(before, found, use, known.load_others(store, connector.system.name))
+
+
 def doubt(store: State, connector: Connector) -> str:
-    """Why a connector's system is not the known one, or "".  It changes nothing.  May raise Unavailable."""
-    return str(store.rows.get(f"{state.ROOT}doubts/{connector.system.name}", ""))
+    """Why a connector's system is not the known one, or "".  May raise Unavailable."""
+    name = connector.system.name
+    before = known.load(store, name)
+    if (found := identify(connector)) is None:
+        return ""
+    verdict = verdict_on(store, connector, before, found)
+    return explain(name, verdict.reason) if verdict.kind == "doubt" else ""
+
+
+def require_known(store: State, connector: Connector) -> None:
+    """For a thread that reads another system than its own.  Raises Unavailable on a doubt."""
+    if reason := doubt(store, connector):
+        raise Unavailable(reason)
+
+
+def explain(system: str, reason: str) -> str:
+    return f"{system} is not the system that the hub knows. {reason}"

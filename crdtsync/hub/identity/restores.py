@@ -1,14 +1,107 @@
-"""A hub whose state was put back to an earlier copy writes nothing until it has read its sources again."""
+"""A hub whose state was put back to an earlier copy writes nothing until it has read its sources again.
+
+Each inbound flow gets a gap and a row here.  The node that runs its system removes the row once the flow is verified
+and its log is read.  Until then, no flow writes the records of that entity.
+"""
 
 from __future__ import annotations
 
+import logging
+import time
+from collections.abc import Callable
+
 from crdtsync.hub import state
+from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.state import Rows, State
 
-RESTORED = state.ROOT + "restored"
+log = logging.getLogger("crdtsync.hub")
+
+RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or last finished reading a flow again
+OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
 
 
 def why_writes_wait(pipeline: Pipeline, flow: Flow) -> str:
     """Empty if an outbound flow may write now.  Ask before each batch, once the connector has been obtained."""
-    return str(pipeline.state.rows.get(RESTORED, ""))
+    rows, witnesses = pipeline.state.rows, pipeline.witnesses
+    if witnesses.are_awaited(flow.system):
+        systems = (source.system for source in _sources_of(pipeline, flow))
+        if silent := witnesses.unheard(pipeline.standing.systems.intersection(systems)):
+            return f"The hub has not reached {silent[0]} since its start, so its records may be out of date."
+    if rows.get(RESTORED) is None:
+        return ""
+    for source in _sources_of(pipeline, flow):
+        if rows.get(OUTDATED + source.name) is not None:
+            return f"The hub's state is from an earlier copy. Writes wait until {source.name} has been read again."
+    return ""
+
+
+def _sources_of(pipeline: Pipeline, flow: Flow) -> list[Flow]:
+    is_derived = bool(pipeline.config.entities[flow.entity].sql)
+    return [each for each in pipeline.config.flows if each.inbound and (is_derived or each.entity == flow.entity)]
+
+
+def is_before_recovery(rows: Rows, moment: float) -> bool:
+    """Whether the records, as the hub had them at a time, may be older than what the targets have."""
+    return bool(moment <= rows.get(RESTORED, 0))
+
+
+def note_restore(pipeline: Pipeline, witness: str) -> None:
+    """`witness` is the system that has seen a later state of this hub."""
+    store, now = pipeline.state, time.time()
+    reason = f"The hub's state is older than what {witness} has seen of it, as after a restore of its directory."
+    log.warning("%s The hub reads its sources again before it writes.", reason)
+    with pipeline.lock:
+        store.rows.put(RESTORED, now)
+        for flow in pipeline.config.flows:
+            if flow.inbound and not flow.dry_run:
+                store.rows.put(OUTDATED + flow.name, now)
+            verify_at_once(pipeline, flow, "lost", reason, hides_own_writes=True)
+
+
+def verify_at_once(
+    pipeline: Pipeline, flow: Flow, kind: verifications.GapKind, reason: str, *, hides_own_writes: bool = False
+) -> None:
+    """A flow that is not verified is read again instead, if it can be."""
+    store = pipeline.state
+    with pipeline.lock:
+        if _is_verified(pipeline, flow):
+            verifications.note_gap(store, flow.name, kind, reason, at_takeover=hides_own_writes and flow.inbound)
+        elif flow.inbound and kind != "restored" and _backfill_of(store, flow) is not None:
+            queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
+
+
+def _is_verified(pipeline: Pipeline, flow: Flow) -> bool:
+    fingerprint = pipeline.routes[flow.name].fingerprint
+    has_report = verifications.load_report(pipeline.state, flow.name, fingerprint) is not None
+    return has_report and flow.verify
+
+
+def _backfill_of(store: State, flow: Flow) -> dict[str, float] | None:
+    row: dict[str, float] | None = store.rows.get(state.BACKFILLS + flow.name)
+    return row
+
+
+def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], bool]) -> None:
+    """Let writes go on as far as a system's flows have been read again.  `has_read_until` is of its stream."""
+    store = pipeline.state
+    if store.rows.get(RESTORED) is None:
+        return
+    for flow in pipeline.config.flows_of(system):
+        since = store.rows.get(OUTDATED + flow.name)
+        if since is None or not has_read_until(since):
+            continue
+        with pipeline.lock:
+            if store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since):
+                store.rows.put(RESTORED, time.time())
+                store.rows.delete(OUTDATED + flow.name)
+
+
+def _is_read_again(pipeline: Pipeline, flow: Flow, since: float) -> bool:
+    backfill = _backfill_of(pipeline.state, flow)
+    if backfill is not None and backfill["finished"] is None:
+        return False
+    if _is_verified(pipeline, flow):
+        return verifications.open_gap(pipeline.state, flow.name) is None
+    return backfill is None or backfill["started"] >= since

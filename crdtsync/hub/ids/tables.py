@@ -14,6 +14,7 @@ from crdtsync.hub.config.ids import IdColumns, id_columns
 from crdtsync.hub.config.shops import paired_entities
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.identity.checks import require_known
 from crdtsync.hub.ids import matching, origins
 from crdtsync.hub.ids.checks import match_columns, obstacle
 from crdtsync.hub.ids.keys import Spelling
@@ -135,6 +136,7 @@ class Tables:
             if system == self._system or not (theirs and theirs[0].is_read):
                 continue
             connector = stack.enter_context(closing(connector_with_state(config, system, self._store)))
+            require_known(self._store, connector)
             other = Tables(config, self._store, connector)
             is_earlier = systems.index(system) < systems.index(self._system) or not self.local[entity].is_read
             if system == first or is_earlier or other._has_mark(entity):

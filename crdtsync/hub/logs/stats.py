@@ -58,6 +58,11 @@ class Stats:
         with self._lock:
             self._totals.outcomes[flow, direction, outcome] += number
 
+    def sum_of(self, outcomes: Iterable[tuple[str, str, str]]) -> int:
+        """Each is a flow, a direction and an outcome."""
+        with self._lock:
+            return sum(self._totals.outcomes[each] for each in outcomes)
+
     def conflict(self, entity: str, kind: str) -> None:
         with self._lock:
             self._totals.conflicts[entity, kind] += 1

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import Any
 
 from crdtsync import errors
 from crdtsync.hub import state
+from crdtsync.hub.identity.restores import OUTDATED
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
 from crdtsync.hub.merge import level_conflicts
@@ -98,12 +99,14 @@ def status(store: State) -> Row:
         places.append((row["system"], row["flow"], row["kind"]))
         losses += [row] if row.get("lost") else []
     letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
-    conflicts, disputed = [], 0
-    gaps: dict[str, str] = {}  # by flow, the id of its conflict about lost changes
+    conflicts, disputed, doubts = [], 0, []
+    asked: dict[str, list[str]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
         conflicts.append((row["entity"], row["deadline"]))
         disputed += row["kind"] == level_conflicts.KIND
-        gaps |= {row["flow"]: row["id"]} if row["kind"] == "gap" else {}
+        if row["kind"] in health.QUESTIONS:
+            asked[row["flow"]].append(f"{health.QUESTIONS[row['kind']]} See: crdtsync hub conflicts show {row['id']}")
+        doubts += [f"{row['reason']} See: crdtsync hub conflicts show {row['id']}"] if row["kind"] == "identity" else []
     lags = outbound_lags(store, hub)
     systems, flows = [], []
     for name, system in hub.systems.items():
@@ -118,7 +121,7 @@ def status(store: State) -> Row:
             if flow.outbound:
                 row = _outbound(store, flow, beat, lags.get(flow.name))
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
-    _add_health(store, hub, beats, flows, gaps)
+    _add_health(store, hub, beats, flows, asked)
     _add_missed_changes(store, hub, beats, flows, losses)
     found = {
         "bucket": store.name,
@@ -130,8 +133,8 @@ def status(store: State) -> Row:
         "conflicts_by_entity": dict.fromkeys(hub.entities, 0) | Counter(entity for entity, _ in conflicts),
         "dead_letters": letters.total(),
     }
-    problems = _too_old(store, beats) + _problems(hub, beats, flows)
-    warnings = _warnings(found, beats)
+    problems = doubts + _too_old(store, beats) + _problems(hub, beats, flows)
+    warnings = _warnings(found, beats) + _outdated(store, hub)
     if disputed:
         warnings.append(
             f"Unexplained stock levels that wait for a person: {disputed:,}. See: crdtsync hub conflicts list"
@@ -167,7 +170,9 @@ def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row]) -> 
             found["problems"].append(f"{row['name']} (in): {stream['error']}")
 
 
-def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: list[Row], gaps: dict[str, str]) -> None:
+def _add_health(
+    store: State, hub: Description, beats: dict[str, Row], flows: list[Row], asked: dict[str, list[str]]
+) -> None:
     """Give each flow's row its `verification`, and the reasons for which it is `degraded`."""
     specs, latencies = {flow.name: flow for flow in hub.flows}, health.latencies(store)
     workers = {name for beat in beats.values() for name in beat["workers"]}
@@ -178,8 +183,7 @@ def _add_health(store: State, hub: Description, beats: dict[str, Row], flows: li
         polled_every = max((polled.get(system, 0) for system in sources), default=0)
         row["verification"] = health.verification_of(store, hub, flow)
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
-        if flow.name in gaps:
-            row["degraded"].append(f"Changes were lost. See: crdtsync hub conflicts show {gaps[flow.name]}")
+        row["degraded"] += asked.get(flow.name) or health.withheld_writes(store, flow)
 
 
 def _add_missed_changes(
@@ -244,6 +248,12 @@ def _outbound(store: State, flow: FlowInfo, beat: Row, lag: Lag | None) -> Row:
         return row | {"lag": None, "freshness": None}
     requested, _ = backlog(store, queues.outbox(flow.name))
     return row | {"lag": lag.changes + requested, "freshness": round(lag.seconds, 3)}
+
+
+def _outdated(store: State, hub: Description) -> list[str]:
+    names = [flow.name for flow in hub.flows if store.rows.get(OUTDATED + flow.name) is not None]
+    text = f"The hub's state is from an earlier copy. Writes wait until these flows are read again: {', '.join(names)}."
+    return [text] if names else []
 
 
 def _too_old(store: State, beats: dict[str, Row]) -> list[str]:

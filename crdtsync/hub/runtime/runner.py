@@ -16,6 +16,8 @@ from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.config.shops import is_action
+from crdtsync.hub.gate.addresses import note_addresses
+from crdtsync.hub.gate.gatekeeper import Gatekeeper
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
@@ -33,6 +35,7 @@ from crdtsync.hub.partitions.strays import look_for_strays
 from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
+from crdtsync.hub.runtime.identities import expect_witnesses, with_guard
 from crdtsync.hub.runtime.partitions import PartitionHost
 from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
@@ -84,6 +87,7 @@ class Hub:
         reconfiguration.check(self.pipeline)
         store_origins(config, self.pipeline.state)
         note_starts(config, self.pipeline.state)
+        expect_witnesses(self.pipeline)
         self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending
@@ -98,6 +102,7 @@ class Hub:
         try:
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
+            note_addresses(self.pipeline)
             reconfiguration.publish(self.pipeline)
             if config is not file:
                 self.partitions = _partition_host(node, file)
@@ -275,8 +280,11 @@ class Hub:
 
             job = partial(grant_holds, pipeline, self.partitions.exchange.cuts, role)
             workers.append(Worker(pipeline, f"holds/{role}", job))
+        gatekeeper = Gatekeeper(pipeline, role, source, deliveries.values())
+        workers += [gatekeeper.worker] if gatekeeper.is_needed else []
         verifier = Verifier(pipeline, role, source, deliveries, pipeline.budget)
-        return with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
+        workers = with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
+        return with_guard(pipeline, role, workers, source.has_read_until)
 
     def _write_heartbeat(self) -> None:
         beat = {

@@ -11,9 +11,10 @@ from msgspec import Struct
 
 from crdtsync.hub import state
 from crdtsync.hub.catalogue import Catalogue, Column, TableDefinition
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.identity.checks import require_known
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.operations import actions
 from crdtsync.hub.pipeline import Pipeline
@@ -140,7 +141,9 @@ class TableKeeper:
 
     def _model_catalogue(self, flow: Flow) -> Catalogue:
         if flow.table_like not in self._model_systems:
-            self._model_systems[flow.table_like] = new_connector(self._pipeline.config, flow.table_like)
+            model = connector_with_state(self._pipeline.config, flow.table_like, self._store)
+            self._model_systems[flow.table_like] = model  # first, so that it is closed after a doubt
+            require_known(self._store, model)
         return self._model_systems[flow.table_like].catalogue()
 
     def _likeness(self, flow: Flow) -> Likeness | None:

@@ -17,6 +17,7 @@
 | `shares`                                           | selects the rows of one partition of the hub               |
 | `writer`, `renames`, `history`, `refusals`         | writes                                                     |
 | `marks`                                            | tells the stream which writes are the hub's                |
+| `identity`                                         | tells who the database is, and keeps the hub's own mark    |
 | `fence`                                            | keeps out a node that has lost its role                    |
 | `requirements`, `checks`                           | what the hub needs, and `crdtsync hub check`               |
 """
@@ -32,7 +33,7 @@ from typing import Any, TypeVar
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import table_modes
 from crdtsync.hub.connectors.fences import Fence
-from crdtsync.hub.connectors.mysql import horizon, lineage
+from crdtsync.hub.connectors.mysql import horizon, identity, lineage
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
 from crdtsync.hub.connectors.mysql.database import Database, unavailable_on_error
@@ -50,6 +51,7 @@ from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql_rows import SqlConnector
+from crdtsync.hub.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
@@ -110,6 +112,14 @@ class MySQL(SqlConnector):
     def read_range(self, flow: Flow, after: Any, until: Any, known: str) -> Range:
         with unavailable_on_error():
             return self._snapshot(flow).read_range(after, until, known)
+
+    def identity(self) -> Identity:
+        with unavailable_on_error():
+            return identity.identify(self._db, self.system.name, self.flows, self.stream_position())
+
+    def leave_mark(self, mark: Mark) -> bool:
+        with unavailable_on_error():
+            return identity.leave_mark(self._db, mark)
 
     def data_epoch(self, flow: Flow) -> str:
         with unavailable_on_error():

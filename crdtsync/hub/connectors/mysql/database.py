@@ -16,6 +16,7 @@ from pymysql.constants import CLIENT
 from pymysql.converters import escape_string
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors import hub_marks
 from crdtsync.hub.connectors.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.mysql.fence import enter
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
@@ -33,6 +34,7 @@ SESSION = f"""
         lock_wait_timeout = {{seconds}};
     SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED
 """
+STARTED = "SELECT UUID_SHORT() >> 24"  # these bits hold the server's id and the second in which it started
 DENIED = (1044, 1142, 1143, 1227)  # error numbers: a privilege is missing
 
 
@@ -110,21 +112,44 @@ class Database:
         self.address = Address.parse(settings.url)
         self._connection: Any = None
         self._depth = 0  # of `transaction`
+        self._needs_fence = self._skips_fence = False
+        self.process = ""  # once it is set, a new connection must find this `running_process`
 
     def another(self) -> Database:
         """With a connection of its own, which the caller closes."""
-        return Database(self.settings, self._folder, self.fence)
+        other = Database(self.settings, self._folder, self.fence)
+        other.process = self.process
+        return other
 
     @property
     def connection(self) -> Any:
-        if self._connection is None:
-            self._connection = self._connect()
-            try:
+        try:
+            if self._connection is None:
+                self._connection, self._needs_fence = self._connect(), False
                 self._start_session()
-            except BaseException:
-                self.close()
-                raise
+                self._needs_fence = True
+            if self._needs_fence and not self._skips_fence:
+                self._needs_fence = False
+                with self._connection.cursor() as cursor:
+                    enter(cursor, self.fence, self.address.database, self.settings.timeout)
+        except BaseException:
+            self.close()
+            raise
         return self._connection
+
+    @contextmanager
+    def unfenced(self) -> Iterator[None]:
+        """For reads before the hub knows who answers.  The fence would create a table there, and end sessions."""
+        self._skips_fence = True
+        try:
+            yield
+        finally:
+            self._skips_fence = False
+
+    def running_process(self) -> str:
+        """It changes with a restart, and differs between a server and its clone."""
+        ((started, host, port),) = self.query(f"{STARTED}, @@hostname, @@port")
+        return f"{self.server.identity}/{host}/{port}/{started}"
 
     def _connect(self) -> Any:
         address, timeout = self.address, self.settings.timeout + SOCKET_MARGIN
@@ -161,8 +186,8 @@ class Database:
         else:
             own = f"SET max_execution_time = {math.ceil(timeout * 1000)}, information_schema_stats_expiry = 0"
         self.run([SESSION.format(seconds=max(math.ceil(timeout), 1)), own])
-        with self.connection.cursor() as cursor:
-            enter(cursor, self.fence, self.address.database, timeout)
+        if self.process and self.process != self.running_process():
+            raise hub_marks.replaced()
 
     @cached_property
     def server(self) -> Server:

@@ -6,11 +6,9 @@ import zlib
 
 import pymysql
 
-from crdtsync.hub.connectors.mysql.database import DENIED, error_number, text_literal
+from crdtsync.hub.connectors.mysql.database import DENIED, STARTED, error_number, text_literal
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Relation, condition
-
-STARTED = "SELECT UUID_SHORT() >> 24"  # these bits hold the server's id and the second in which it started
 
 
 class Epochs:

@@ -5,6 +5,8 @@
 | `settings`    | the keys of the hub file                                  |
 | `database`    | connections, and what the catalog says about a table      |
 | `fence`       | keeps out a node that has lost its role                   |
+| `poolers`     | refuses a pooler that shares sessions                     |
+| `identity`    | tells who the database is, and keeps the hub's mark       |
 | `catalogue`   | describes and creates tables, in shared terms             |
 | `values`      | PostgreSQL's text format to Python values, and JSON back  |
 | `rows`        | rows to events, and their versions                        |
@@ -47,7 +49,7 @@ from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefu
 from crdtsync.hub.connectors import table_modes
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.fences import Fence
-from crdtsync.hub.connectors.postgres import checks, fence
+from crdtsync.hub.connectors.postgres import checks, fence, identity
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
 from crdtsync.hub.connectors.postgres.epoch import Epochs
@@ -64,6 +66,7 @@ from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS, Writer
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql_rows import SqlConnector
 from crdtsync.hub.connectors.table_sources import columns_with_json_null
+from crdtsync.hub.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
@@ -128,6 +131,14 @@ class Postgres(SqlConnector):
 
     def numbering(self) -> PostgresNumbering:
         return PostgresNumbering(self.db, self._offset_for)
+
+    def identity(self) -> Identity:
+        with unavailable_on_error():
+            return identity.identify(self.db, self.publication, self.flows, self.stream_position())
+
+    def leave_mark(self, mark: Mark) -> bool:
+        with unavailable_on_error():
+            return identity.leave_mark(self.db, mark)
 
     def data_epoch(self, flow: Flow) -> str:
         with unavailable_on_error():

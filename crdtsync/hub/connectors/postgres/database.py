@@ -13,8 +13,9 @@ from psycopg2 import errors, extensions
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors import hub_marks
 from crdtsync.hub.connectors.fences import UNFENCED, Fence
-from crdtsync.hub.connectors.postgres import values
+from crdtsync.hub.connectors.postgres import poolers, values
 from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import quote
@@ -34,6 +35,7 @@ SESSION = """
     SET bytea_output = hex; SET standard_conforming_strings = on; SET default_transaction_isolation = 'read committed';
     SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'
 """
+PROCESS = "SELECT oid, pg_postmaster_start_time()::text FROM pg_database WHERE datname = current_database()"
 AS_TEXT = dict.fromkeys(extensions.string_types, extensions.UNICODE)  # psycopg2's compiled caster, for every type
 AS_BYTES = dict.fromkeys(extensions.string_types, extensions.BYTES)
 # The server encodings whose text can have bytes that stand for no character, with the codec of the other bytes.
@@ -186,32 +188,60 @@ class Database:
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
         self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
         self.is_joined = False  # within `joined`
+        self._connection: Any = None
+        self._needs_fence = self._skips_fence = False
+        self.process: tuple[int, str] | None = None  # once it is set, a new connection must find this `PROCESS`
 
     def connect(self, factory: Any = None) -> Any:
         """Another connection, which `close` closes too."""
-        given: dict[str, Any] = {**CONNECTION_DEFAULTS, **extensions.parse_dsn(self.settings.dsn)}
-        given |= {"password": self.settings.password} if self.settings.password else {}
-        connection = psycopg2.connect(connection_factory=factory, **{**given, "client_encoding": "UTF8"})
-        self._opened.append(connection)
-        if connection.server_version < SERVER_VERSION_MIN:
-            raise Unavailable(f"The server is PostgreSQL {connection.server_version // 10_000}. Use 14 or later.")
-        if factory is None:  # a replication connection is always in autocommit mode
-            connection.autocommit = True
-        connection.cursor().execute(f"SET statement_timeout = {int(self.settings.timeout * 1000)}; {SESSION}")
+        connection = self._start_session(factory)
         enter(connection.cursor(), self.fence, self.settings.timeout)
         return connection
 
-    @cached_property
+    def _open(self, factory: Any = None) -> Any:
+        given: dict[str, Any] = {**CONNECTION_DEFAULTS, **extensions.parse_dsn(self.settings.dsn)}
+        given |= {"password": self.settings.password} if self.settings.password else {}
+        connection = psycopg2.connect(connection_factory=factory, **{**given, "client_encoding": "UTF8"})
+        if factory is None:  # a replication connection is always in autocommit mode
+            connection.autocommit = True
+        return connection
+
+    def _start_session(self, factory: Any = None) -> Any:
+        self._opened.append(connection := self._open(factory))
+        if connection.server_version < SERVER_VERSION_MIN:
+            raise Unavailable(f"The server is PostgreSQL {connection.server_version // 10_000}. Use 14 or later.")
+        if factory is None:  # no pooler shares a replication connection
+            poolers.require_own_session(connection, self._open)
+        cursor = connection.cursor()
+        cursor.execute(f"SET statement_timeout = {int(self.settings.timeout * 1000)}; {SESSION}; {PROCESS}")
+        if self.process not in (None, cursor.fetchone()):
+            raise hub_marks.replaced()
+        return connection
+
+    @property
     def connection(self) -> Any:
-        return self.connect()
+        if self._connection is None:
+            self._connection, self._needs_fence = self._start_session(), True
+        if self._needs_fence and not self._skips_fence:
+            enter(self._connection.cursor(), self.fence, self.settings.timeout)
+            self._needs_fence = False
+        return self._connection
+
+    @contextmanager
+    def unfenced(self) -> Iterator[None]:
+        """For reads before the hub knows who answers.  The fence would create a table there, and end sessions."""
+        self._skips_fence = True
+        try:
+            yield
+        finally:
+            self._skips_fence = False
 
     @property
     def in_transaction(self) -> bool:
-        return "connection" in self.__dict__ and self.connection.info.transaction_status in OPEN_TRANSACTION
+        return self._connection is not None and self._connection.info.transaction_status in OPEN_TRANSACTION
 
     def close(self) -> None:
-        self.__dict__.pop("connection", None)
-        self._prepared = set()
+        self._connection, self._prepared = None, set()
         while self._opened:
             self._opened.pop().close()
 

@@ -7,8 +7,7 @@ import zlib
 import psycopg2
 
 from crdtsync.hub.connectors.postgres import shapes
-from crdtsync.hub.connectors.postgres.database import Database
-from crdtsync.hub.connectors.postgres.lineage import PROCESS
+from crdtsync.hub.connectors.postgres.database import PROCESS, Database
 
 # A crash of one backend empties unlogged tables and resets the statistics, but does not restart the server.
 CONTROL = """

@@ -23,6 +23,7 @@ from xxhash import xxh3_64_intdigest
 
 from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors.fences import TABLE, WAIT_SECONDS, Fence, superseded
+from crdtsync.hub.connectors.postgres.poolers import is_proxied
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.terms import Term
 
@@ -57,7 +58,7 @@ def enter(cursor: Any, fence: Fence, timeout: float) -> None:
         return
     # The majority rule does without a fence, and then leaves the earlier sessions to the server's timeouts.
     with suppress(errors.InsufficientPrivilege, errors.UndefinedFunction, errors.FeatureNotSupported):
-        if not _is_pooled(cursor):  # ending a pooled session could hit another application
+        if not is_proxied(cursor.connection):  # ending a pooled session could hit another application
             _enter(cursor, fence, term, timeout)
 
 
@@ -79,12 +80,6 @@ def _enter(cursor: Any, fence: Fence, term: Term, timeout: float) -> None:
         _terminate(cursor, term, [pid for pid in earlier if pid not in ended])
         ended.update(earlier)
         time.sleep(WAIT_SECONDS)
-
-
-def _is_pooled(cursor: Any) -> bool:
-    """A pooler makes up the process id that it tells its client."""
-    cursor.execute("SELECT pg_backend_pid()")
-    return bool(int(cursor.fetchone()[0]) != cursor.connection.info.backend_pid)
 
 
 def _raise_token(cursor: Any, term: Term) -> int:
@@ -118,7 +113,7 @@ def _terminate(cursor: Any, term: Term, pids: list[int]) -> None:
 
 
 def problems(cursor: Any, fence: Fence) -> Iterator[Problem]:
-    if _is_pooled(cursor):
+    if is_proxied(cursor.connection):
         message = (
             "The connection goes through a proxy. If that shares sessions, the fence of leases fails and can end those "
             "of other applications. Connect to the server itself."

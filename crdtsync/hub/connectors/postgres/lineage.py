@@ -16,7 +16,7 @@ from psycopg2 import errors
 from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Gap, Unavailable
-from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
+from crdtsync.hub.connectors.postgres.database import AS_STORED, PROCESS, Database
 from crdtsync.hub.connectors.postgres.pgoutput import BEGIN
 from crdtsync.hub.connectors.postgres.position import Commit, Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
@@ -24,7 +24,6 @@ from crdtsync.hub.connectors.postgres.witness import is_forgotten
 from crdtsync.hub.connectors.sql import quote
 
 CHECKPOINT_BYTES = 256  # more than a checkpoint's record and a page's header
-PROCESS = "SELECT oid, pg_postmaster_start_time()::text FROM pg_database WHERE datname = current_database()"
 # Looks at the BEGIN messages that the slot still has, without using them up.  No text needs to be converted for that.
 REPLAY = f"""
     {AS_STORED.format(local="true")};

@@ -4,6 +4,7 @@
 |-------------------|---------------------------------------------------------------------|
 | `database.py`     | the file, and transactions on it                                    |
 | `fence.py`        | keeps out a node that has lost its role                             |
+| `identity.py`     | the hub's mark, by which it recognises the file                     |
 | `layout.py`       | what the catalogue says about a table                               |
 | `catalogue.py`    | describes and creates tables, in terms that all databases share     |
 | `change_table.py` | the recorded changes, and the positions that reveal a restore       |
@@ -36,6 +37,7 @@ from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, Position
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.follower import Follower
+from crdtsync.hub.connectors.sqlite.identity import FileIdentity
 from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.connectors.sqlite.renames import Renamer
 from crdtsync.hub.connectors.sqlite.scanning import Scanner
@@ -43,6 +45,7 @@ from crdtsync.hub.connectors.sqlite.settings import Settings
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
 from crdtsync.hub.connectors.sqlite.writer import Refused, Writer, commit
+from crdtsync.hub.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 
@@ -56,6 +59,7 @@ class SQLite(SqlConnector):
         super().__init__(system, flows, folder)
         fence = Fence(system.name, flows, lambda: self.term)
         self._database = Database(folder, self.settings.path, self.settings.timeout, fence)
+        self._identity = FileIdentity(self._database, system.name, flows)
         self._inbound = [flow for flow in flows if flow.inbound]
         self._stamp = 0  # the last that was written
 
@@ -84,6 +88,12 @@ class SQLite(SqlConnector):
 
     def numbering(self) -> SQLiteNumbering:
         return SQLiteNumbering(self._database, self.system.name)
+
+    def identity(self) -> Identity:
+        return self._identity.identify()
+
+    def leave_mark(self, mark: Mark) -> bool:
+        return self._identity.leave_mark(mark)
 
     def data_epoch(self, flow: Flow) -> str:
         expected = self._stamps.committed()

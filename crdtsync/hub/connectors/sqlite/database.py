@@ -7,7 +7,7 @@ file alive while an administrator restores it, and SQLite would then mix the two
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -82,6 +82,7 @@ class Database:
         self.path, self.file_name, self._timeout = (folder / file_name).absolute(), file_name, timeout
         self._fence = fence
         self.joined: Transaction | None = None  # while it is set, `reading` and `writing` take part in it
+        self.on_begin: Callable[[Transaction], None] | None = None  # it can refuse the file that was opened
 
     @contextmanager
     def reading(self) -> Iterator[Transaction]:
@@ -92,7 +93,7 @@ class Database:
             return
         with self._connection("ro", self._timeout) as connection:
             connection.execute("BEGIN")
-            yield Transaction(connection, self.file_name)
+            yield self._admitted(Transaction(connection, self.file_name))
 
     @contextmanager
     def writing(self, *, wait: bool = True) -> Iterator[Transaction]:
@@ -105,13 +106,18 @@ class Database:
             connection.execute("PRAGMA foreign_keys = ON")
             with connection:
                 connection.execute("BEGIN IMMEDIATE")
+                transaction = self._admitted(Transaction(connection, self.file_name, self._fence))
                 enter(connection, self._fence)
-                transaction = Transaction(connection, self.file_name, self._fence)
                 yield transaction
                 transaction.commit()
             # The last connection to close would do this while it locks readers out.
             with suppress(sqlite3.OperationalError):
                 connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
+
+    def _admitted(self, transaction: Transaction) -> Transaction:
+        if self.on_begin is not None:
+            self.on_begin(transaction)
+        return transaction
 
     @contextmanager
     def _connection(self, mode: str, timeout: float) -> Iterator[sqlite3.Connection]:

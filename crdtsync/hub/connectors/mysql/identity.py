@@ -1,0 +1,115 @@
+"""Tells who a database is, and leaves the hub's mark in it.
+
+MariaDB has no identifier but `server_id`, which is 1 on most servers.  There the mark has to tell them apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import pymysql
+from pymysql.constants import ER
+
+from crdtsync.hub.connectors import hub_marks
+from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
+from crdtsync.hub.connectors.mysql.database import DENIED, Database, error_number, table_name, text_literal
+from crdtsync.hub.connectors.mysql.position import Position
+from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.spec import Flow
+
+CREATE = (
+    f"CREATE TABLE IF NOT EXISTS {TABLE} (hub VARBINARY(64), system_name VARBINARY(255), counter BIGINT NOT NULL, "
+    "PRIMARY KEY (hub, system_name)) ENGINE=InnoDB"
+)
+# A dump can set the GTIDs of its origin too, but only a replica has those transactions in its own log.
+REPLICATED = "SELECT GTID_SUBTRACT(@@global.gtid_executed, @@global.gtid_purged)"
+REPLICATED_IN_MARIADB = "SELECT CONCAT(@@global.gtid_binlog_state, ',', @@global.gtid_slave_pos)"
+MISSING = (ER.NO_SUCH_TABLE, ER.BAD_DB_ERROR)
+READ_ONLY = (ER.OPTION_PREVENTS_STATEMENT, 1792, 1836)
+
+
+def identify(db: Database, system: str, flows: Sequence[Flow], stored: Any) -> Identity:
+    """`stored` is the stream's position.  Later connections of `db` have to reach the same running server."""
+    with db.unfenced():
+        db.process = db.running_process()
+        server, address, marks = db.server, db.address, _marks(db)
+        host = address.parameters.get("socket", address.host)
+        port = None if "socket" in address.parameters else db.one("SELECT @@port")
+        predecessors = _predecessors(db)
+        read = Position.load(stored).server if stored else server.identity
+        return Identity(
+            {"server": server.identity, "database": address.database},
+            hub_marks.address_of(host, address.port, address.database, port),
+            marks,
+            hub_marks.is_empty(system, flows, marks, partial(_has_rows, db)),
+            are_ids_unique=not server.is_mariadb,
+            instance=f"{db.process}/{address.database}",
+            history=f"{server.identity}/{address.database}",
+            predecessors=[f"{each}/{address.database}" for each in predecessors],
+            ids_in_position={} if not stored or read in predecessors else {"server": read},
+        )
+
+
+def _marks(db: Database) -> list[Mark]:
+    try:
+        rows = db.query(f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}")
+    except pymysql.MySQLError as error:
+        if error_number(error) not in (*MISSING, *DENIED):
+            raise
+        return []
+    return [Mark(hub.decode(), system.decode(), counter) for hub, system, counter in rows]
+
+
+def _predecessors(db: Database) -> list[str]:
+    """The other servers whose transactions it has applied."""
+    if db.server.is_mariadb:
+        servers = {gtid.split("-")[1] for gtid in db.one(REPLICATED_IN_MARIADB).split(",") if gtid.strip()}
+    else:
+        listed = db.one(REPLICATED)
+        text = listed.decode() if isinstance(listed, bytes) else listed
+        servers = {gtids.strip().partition(":")[0] for gtids in text.split(",") if gtids.strip()}
+    return sorted(servers - {db.server.identity})
+
+
+def _has_rows(db: Database, resource: str) -> bool:
+    """True if that is unknown, as when a migration has locked the table."""
+    if db.server.is_mariadb:
+        select = "SET STATEMENT lock_wait_timeout = 1 FOR SELECT"
+    else:
+        select = "SELECT /*+ SET_VAR(lock_wait_timeout = 1) */"
+    try:
+        return bool(db.query(f"{select} 1 FROM {table_name(resource)} LIMIT 1"))
+    except pymysql.MySQLError as error:
+        if error_number(error) not in (*MISSING, *DENIED, ER.LOCK_WAIT_TIMEOUT):
+            raise
+        return error_number(error) not in MISSING
+
+
+def leave_mark(db: Database, mark: Mark) -> bool:
+    """An administrator may write despite `read_only`, but a replica's log would then differ from its primary's."""
+    values = f"{text_literal(mark.hub)}, {text_literal(mark.system)}, {mark.counter:d}"
+    upsert = (
+        f"INSERT INTO {TABLE} ({COLUMNS}) VALUES ({values}) "
+        f"ON DUPLICATE KEY UPDATE counter = GREATEST(counter, {mark.counter:d})"
+    )
+    if db.one("SELECT @@global.read_only") not in (0, "OFF"):
+        return False
+    try:
+        _run_on_table(db, upsert)
+    except pymysql.MySQLError as error:
+        if error_number(error) not in (*DENIED, *READ_ONLY):
+            raise
+        return False
+    return True
+
+
+def _run_on_table(db: Database, statement: str) -> None:
+    """A user who may not create the table may still use one that an administrator has made."""
+    try:
+        db.run([statement])
+    except pymysql.MySQLError as error:
+        if error_number(error) != ER.NO_SUCH_TABLE:
+            raise
+        db.run([CREATE, statement])

@@ -1,0 +1,106 @@
+"""Tells who a database is, and leaves the hub's mark in it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import psycopg2
+from psycopg2 import errors
+
+from crdtsync.hub.connectors import hub_marks
+from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
+from crdtsync.hub.connectors.postgres.database import PROCESS, Database, table_name
+from crdtsync.hub.connectors.postgres.position import Position
+from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.spec import Flow
+
+CREATE = f"CREATE TABLE {TABLE} (hub text, system_name text, counter bigint NOT NULL, PRIMARY KEY (hub, system_name))"
+UPSERT = f"""
+    INSERT INTO {TABLE} AS mark ({COLUMNS}) VALUES (%s, %s, %s)
+    ON CONFLICT (hub, system_name) DO UPDATE SET counter = greatest(mark.counter, excluded.counter)
+"""
+SERVER = f"""
+    SELECT process.*, inet_server_port(), pg_is_in_recovery(), has_table_privilege(to_regclass('{TABLE}'), 'SELECT')
+    FROM ({PROCESS}) process
+"""
+SYSTEM = "SELECT system_identifier::text FROM pg_control_system()"
+TIMELINE = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"
+# Seconds since the promotion.  Any role may see the last checkpoint, which is the promotion's own for some minutes.
+PROMOTED = (
+    "SELECT extract(epoch FROM now() - modification) - 1 FROM pg_stat_file('pg_wal/{timeline:08X}.history', true)",
+    "SELECT extract(epoch FROM now() - checkpoint_time) - 1 FROM pg_control_checkpoint() "
+    "WHERE timeline_id = {timeline}",
+)
+SLOT = "SELECT confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = %s AND datoid = %s"
+WITHHELD = (psycopg2.ProgrammingError, psycopg2.NotSupportedError)  # from the role, or by a managed service
+
+
+def identify(db: Database, publication: Publication, flows: Sequence[Flow], stored: Any) -> Identity:
+    """`stored` is the stream's position.  Later connections of `db` have to reach the same running server."""
+    with db.unfenced():
+        ((database, started, port, is_standby, has_marks),) = db.query(SERVER)
+        db.process = (database, started)
+        rows = db.query(f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}") if has_marks else []
+        marks, system, info = [Mark(*row) for row in rows], _if_allowed(db, SYSTEM), db.connection.info
+        timeline = 0 if is_standby else int(_if_allowed(db, TIMELINE) or "0", 16)
+        ids = {"server": system, "database": str(database)} if system else {"database": str(database)}
+        position = Position.load(stored, db.settings.lsn_offset) if stored else None
+        read = position.server if position else None
+        is_same_log = read is not None and (read.system, read.timeline) == (system, timeline)
+        return Identity(
+            ids,
+            hub_marks.address_of(info.host, info.port, info.dbname, port),
+            marks,
+            hub_marks.is_empty(publication.system, flows, marks, partial(_has_rows, db)),
+            are_ids_unique=bool(system),
+            renewable_ids=["database"],
+            instance=f"{database}/{started}",
+            history=f"{system}/{database}/{timeline}",
+            predecessors=[f"{system}/{database}/{earlier}" for earlier in range(1, timeline)],
+            promoted=_promoted(db, timeline),
+            ids_in_position={"server": read.system, "database": str(read.database)} if read and system else {},
+            is_past_position=position is not None
+            and is_same_log
+            and (db.one(SLOT, publication.slot, database) or 0) > position.server_lsn,
+        )
+
+
+def _if_allowed(db: Database, query: str) -> Any:
+    try:
+        return db.one(query)
+    except WITHHELD:
+        return None
+
+
+def _promoted(db: Database, timeline: int) -> float | None:
+    for query in PROMOTED if timeline > 1 else ():
+        if (seconds := _if_allowed(db, query.format(timeline=timeline))) is not None:
+            return time.time() - float(seconds)
+    return None
+
+
+def _has_rows(db: Database, resource: str) -> bool:
+    """True if that is unknown, as when a migration has locked the table, or a policy may hide rows."""
+    query = f"SELECT EXISTS (SELECT FROM {table_name(resource)})"
+    try:
+        return bool(db.one(f"SET LOCAL lock_timeout = 200; SET LOCAL row_security = off; {query}"))
+    except (errors.UndefinedTable, errors.InvalidSchemaName):
+        return False
+    except (errors.LockNotAvailable, *WITHHELD):
+        return True
+
+
+def leave_mark(db: Database, mark: Mark) -> bool:
+    try:
+        if not db.one(f"SELECT to_regclass('{TABLE}') IS NOT NULL"):
+            with suppress(errors.DuplicateTable, errors.DuplicateObject, errors.UniqueViolation):  # another hub did it
+                db.query(CREATE)
+        db.query(UPSERT, mark.hub, mark.system, mark.counter)
+    except (errors.ReadOnlySqlTransaction, errors.InvalidSchemaName, errors.RaiseException, *WITHHELD):
+        return False
+    return True

@@ -1,0 +1,76 @@
+"""Tells which database a file holds, and leaves the hub's mark in it.  A file has no identifier, so the mark tells."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Sequence
+from functools import partial
+
+from crdtsync.hub.connectors import hub_marks
+from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
+from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sqlite.database import Database, Transaction
+from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.spec import Flow
+
+CREATE = (
+    f"CREATE TABLE IF NOT EXISTS {TABLE} (hub TEXT, system_name TEXT, counter INTEGER NOT NULL, "
+    "PRIMARY KEY (hub, system_name)) WITHOUT ROWID"
+)
+UPSERT = f"""
+    INSERT INTO {TABLE} ({COLUMNS}) VALUES (?, ?, ?)
+    ON CONFLICT (hub, system_name) DO UPDATE SET counter = max(counter, excluded.counter)
+"""
+
+
+class FileIdentity:
+    """Each transaction opens the file anew.  After `identify`, it fails if the file has lost the marks seen so far."""
+
+    def __init__(self, database: Database, system: str, flows: Sequence[Flow]) -> None:
+        self._database, self._system, self._flows = database, system, flows
+        self._seen: dict[str, int] = {}  # by hub, the counter of its mark under this system's name
+
+    def identify(self) -> Identity:
+        database = self._database
+        database.on_begin = None
+        if not database.path.exists() and any(flow.table_like for flow in self._flows):  # the hub will create it
+            found = Identity({}, database.file_name, is_empty=True)
+        else:
+            with database.reading() as db:
+                marks, status = _marks(db), database.path.stat()
+                is_empty = hub_marks.is_empty(self._system, self._flows, marks, partial(_has_rows, db))
+            found = Identity({}, database.file_name, marks, is_empty, instance=f"{status.st_dev}:{status.st_ino}")
+        self._seen, database.on_begin = self._counters(found.marks), self._require_same
+        return found
+
+    def _counters(self, marks: Sequence[Mark]) -> dict[str, int]:
+        return {mark.hub: mark.counter for mark in marks if mark.system == self._system}
+
+    def _require_same(self, db: Transaction) -> None:
+        counters = self._counters(_marks(db))
+        if any(counters.get(hub, 0) < counter for hub, counter in self._seen.items()):
+            raise hub_marks.replaced()
+        self._seen = counters
+
+    def leave_mark(self, mark: Mark) -> bool:
+        if not os.access(self._database.path, os.W_OK):
+            return False
+        with self._database.writing() as db:
+            db.execute(CREATE)
+            db.execute(UPSERT, (mark.hub, mark.system, mark.counter))
+        self._seen[mark.hub] = mark.counter
+        return True
+
+
+def _marks(db: Transaction) -> list[Mark]:
+    try:
+        return [Mark(*row) for row in db.rows(f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}")]
+    except sqlite3.OperationalError as error:
+        if not str(error).startswith("no such table"):
+            raise
+        return []
+
+
+def _has_rows(db: Transaction, table: str) -> bool:
+    return db.has(table) and bool(db.rows(f"SELECT 1 FROM {quote(table)} LIMIT 1"))

@@ -1,0 +1,183 @@
+"""Checks each connection of a running hub to one system, and acts on what it finds."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from contextlib import closing, suppress
+
+from msgspec.structs import replace
+
+from crdtsync.hub import state
+from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.gate.claims import Claims
+from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.identity import checks, judgement, known, restores
+from crdtsync.hub.identity.judgement import Verdict
+from crdtsync.hub.identity.known import Known
+from crdtsync.hub.identity.questions import Question
+from crdtsync.hub.logs import heartbeats
+from crdtsync.hub.logs.verifications import GapKind
+from crdtsync.hub.pipeline import Pipeline
+
+log = logging.getLogger("crdtsync.hub")
+
+QUOTA_SECONDS = 60.0  # for which one look serves all threads, where requests use up a quota
+
+
+class InDoubt(Unavailable):
+    """Another system answers at the address than the one that the hub knows."""
+
+
+class Guard:
+    """For one term of a system's role.  All its threads share it."""
+
+    def __init__(self, pipeline: Pipeline, system: str) -> None:
+        self._pipeline, self._store, self._system = pipeline, pipeline.state, system
+        self._flows = pipeline.config.flows_of(system)
+        self._question = Question(self._store, pipeline.config, system)
+        self._lock = threading.Lock()  # for whatever changes `Known` or the mark
+        self._passed_at: float | None = None  # by the monotonic clock; None before the first time
+        self._reserved_at: float | None = None  # when the counter of the next mark was stored
+        self._is_mark_due = True
+        self.doubt = ""  # while there is one, no thread may use the system
+
+    def admit(self, connector: Connector, *, has_failed: bool) -> None:
+        """Call it before a new connector is used.  Raises InDoubt, and Unavailable if the system does not answer."""
+        self.require_no_doubt()
+        is_recent = self._passed_at is not None and time.monotonic() < self._passed_at + QUOTA_SECONDS
+        if connector.scans_cheaply or has_failed or not is_recent:
+            self.check(connector)
+
+    def require_no_doubt(self) -> None:
+        if doubt := self.doubt:
+            raise InDoubt(doubt)
+
+    def check(self, connector: Connector) -> None:
+        """Like `admit`, but it always asks the system, and so can end a doubt."""
+        try:
+            if not self._is_unchanged(connector) or self._passed_at is None or self.doubt:
+                with self._lock:
+                    self._settle(connector)
+                    self._passed_at = time.monotonic()
+        except InDoubt:
+            raise
+        except Unavailable:
+            self._note_failure()
+            raise
+        self._passed_at = time.monotonic()
+
+    def _is_unchanged(self, connector: Connector) -> bool:
+        """The usual case.  It takes no lock, so that the threads do not wait for each other to connect."""
+        before, found = known.load(self._store, self._system), checks.identify(connector)
+        return found is None or (before is not None and before.updated(found) == before)
+
+    def _note_failure(self) -> None:
+        """A standby that takes over from a server that has failed is no clone, whenever it was promoted."""
+        if self._passed_at is not None and not self.doubt:
+            with self._lock:
+                if (before := known.load(self._store, self._system)) is not None and before.busy:
+                    known.save(self._store, self._system, replace(before, busy=0))
+
+    # -- what the system is
+
+    def _settle(self, connector: Connector) -> None:
+        before, found = known.load(self._store, self._system), checks.identify(connector)
+        if found is None:
+            self._pipeline.witnesses.heard(self._system, has_mark=False)
+            return
+        verdict = checks.verdict_on(self._store, connector, before, found)
+        if before is None and verdict.kind != "doubt":
+            verdict = self._judge_by_other_positions(found)
+        if verdict.kind == "doubt" and not self._question.is_confirmed(found):
+            reason = self._pipeline.config.redact(checks.explain(self._system, verdict.reason))
+            self.doubt = f"{reason} See: crdtsync hub conflicts show {self._question.ask(found, reason)}"
+            raise InDoubt(self.doubt)
+        # The consequences are stored first, so that a crash in between only repeats them.
+        self._note_consequences(before or Known.new(), found, verdict)
+        after = (before or Known.new()).updated(found)
+        if after != before:
+            known.save(self._store, self._system, after)
+        self._question.withdraw(f"The known {self._system} answers again.")
+        self._pipeline.witnesses.heard(self._system, has_mark=bool(after.left))
+        self._is_mark_due |= verdict.kind != "same" or after.counter != (before or after).counter
+        if self._is_mark_due and not _may_be_reloading(connector, before, found):
+            self._leave_mark(connector)
+        self.doubt = ""
+
+    def _judge_by_other_positions(self, found: Identity) -> Verdict:
+        """A target has no position of its own.  It may be the very server that another system's log came from."""
+        config = self._pipeline.config
+        for name, system in config.systems.items():
+            if name == self._system or system.type != config.systems[self._system].type:
+                continue
+            if known.load(self._store, name) or self._store.rows.get(f"{state.POSITIONS}{name}/stream") is None:
+                continue
+            with closing(connector_with_state(config, name, self._store)) as other, suppress(Unavailable):
+                theirs = checks.identify(other)
+                is_displaced = theirs is not None and judgement.judge_by_position(theirs).kind == "doubt"
+                if theirs is not None and is_displaced and theirs.ids_in_position.items() <= found.ids.items():
+                    reason = f"Found {judgement.describe(found)}, whose log the hub has read as the system {name}."
+                    return Verdict("doubt", f"{reason} Were the addresses exchanged?")
+        return Verdict("same")
+
+    def _note_consequences(self, before: Known, found: Identity, verdict: Verdict) -> None:
+        system, counter, pipeline = self._system, before.counter_in(found), self._pipeline
+        # A standby's position may be behind what its predecessor had confirmed, and a running stream's is.
+        is_at_rest = self._passed_at is None and pipeline.standing.alone and pipeline.config.partition is None
+        if counter > before.counter or (found.is_past_position and is_at_rest and not counter):
+            restores.note_restore(pipeline, system)
+        if verdict.kind == "doubt":
+            log.warning("%s has moved to %s, as a person has confirmed", system, judgement.describe(found))
+            for flow in () if counter else self._flows:
+                if flow.outbound and not pipeline.config.two_way(flow):
+                    Claims(self._store, flow).survey_again()
+            self._verify("restored" if counter < before.left else "lost", f"{system} has moved.")
+        elif verdict.kind == "went back":
+            self._verify("restored", f"{system} has gone back to an earlier state: it lacks the hub's last mark.")
+
+    def _verify(self, kind: GapKind, reason: str) -> None:
+        """`kind` is for the flows that read."""
+        for flow in self._flows:
+            restores.verify_at_once(self._pipeline, flow, kind if flow.inbound else "lost", reason)
+
+    # -- the mark
+
+    @property
+    def awaits_standbys(self) -> bool:
+        """Whether a mark waits until its counter has reached the nodes that could take over."""
+        return self._reserved_at is not None
+
+    def renew_mark(self, connector: Connector, *, busy: float = 0) -> None:
+        """`check`, and leave a higher mark.  The system has had changes after the time `busy`."""
+        self.check(connector)
+        with self._lock:
+            if (before := known.load(self._store, self._system)) is None:
+                return
+            if busy > before.busy:
+                known.save(self._store, self._system, replace(before, busy=busy))
+            self._leave_mark(connector)
+
+    def _leave_mark(self, connector: Connector) -> None:
+        """A counter is on disk, and with the standbys, before it is used.  Otherwise a crash would be a restore."""
+        self._is_mark_due = False
+        current = known.load(self._store, self._system)
+        if current is None or not connector.can("leave_mark"):
+            return
+        if self._reserved_at is None or current.counter <= current.left:
+            known.save(self._store, self._system, current := replace(current, counter=current.counter + 1))
+            self._store.node.sync()
+            self._reserved_at = time.time()
+        is_first = current.counter == 1  # a standby that lacks the counter lacks the hub's id too
+        if is_first or heartbeats.replicated_until(self._store, connector.system) >= self._reserved_at:
+            self._reserved_at = None
+            if connector.leave_mark(Mark(current.hub, self._system, current.counter)):
+                known.save(self._store, self._system, replace(current, left=current.counter))
+
+
+def _may_be_reloading(connector: Connector, before: Known | None, found: Identity) -> bool:
+    """A dump that is being loaded into an emptied database brings the table of marks, and fails if that exists."""
+    has_lost_mark = before is not None and before.counter > 0 and not before.counter_in(found)
+    return has_lost_mark and found.is_empty and not connector.keeps_only_copies

@@ -1,0 +1,32 @@
+"""Which systems have told this process, since its start, whether the hub's state was restored."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Set
+
+PATIENCE_SECONDS = 60  # for which a source that is down holds up the targets without a mark
+
+
+class Witnesses:
+    """A target with the hub's mark shows a restore by itself.  Any other depends on the marks in the sources."""
+
+    def __init__(self) -> None:
+        self._until = time.monotonic() + PATIENCE_SECONDS
+        self._awaited: set[str] = set()
+        self._with_mark: set[str] = set()
+
+    def expect(self, system: str) -> None:
+        """The system had a mark when the hub last ran."""
+        self._awaited.add(system)
+
+    def heard(self, system: str, *, has_mark: bool) -> None:
+        self._awaited.discard(system)
+        if has_mark:
+            self._with_mark.add(system)
+
+    def are_awaited(self, target: str) -> bool:
+        return bool(self._awaited) and target not in self._with_mark and time.monotonic() < self._until
+
+    def unheard(self, systems: Set[str]) -> list[str]:
+        return sorted(self._awaited & systems)

@@ -1,0 +1,118 @@
+"""The thread that looks again at who a system is, renews the hub's mark there, and ends the wait after a restore.
+
+The other threads check their own connections.  This one covers the systems that have no connection to lose, and is the
+only one that asks a system while there is a doubt.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+
+from crdtsync.hub.config.checks import connector_with_state, new_connector
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.identity import known, restores
+from crdtsync.hub.identity.guard import QUOTA_SECONDS, Guard
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.worker import Worker
+
+TICK_SECONDS = 0.25
+MARK_SECONDS = 2.0  # at least between two marks, while there are changes
+LOOK_SECONDS = 10.0  # between two looks at an idle system
+RETRY_SECONDS = 2.0  # the same during a doubt, or after a failure
+QUOTA_RETRY_SECONDS = 5.0
+CHANGES = (("in", "applied"), ("out", "delivered"))  # outcomes in the statistics
+
+
+def expect_witnesses(pipeline: Pipeline) -> None:
+    """Call it before any role starts."""
+    for system in pipeline.config.systems:
+        if (before := known.load(pipeline.state, system)) is not None and before.left:
+            pipeline.witnesses.expect(system)
+
+
+def with_guard(
+    pipeline: Pipeline, system: str, workers: list[Worker], has_read_until: Callable[[float], bool]
+) -> list[Worker]:
+    """The threads of a system, which have not started yet, and a watcher if any system can tell who it is.
+
+    `has_read_until` is of the system's stream.
+    """
+    config, cheap = pipeline.config, {}
+    for name in config.systems:
+        with closing(new_connector(config, name)) as connector:
+            if connector.flows and connector.can("identity"):
+                cheap[name] = connector.scans_cheaply
+    if not cheap or not workers:
+        return workers
+    guard = Guard(pipeline, system) if system in cheap else None
+    for worker in workers:
+        worker.guard = guard
+    return [*workers, Watcher(pipeline, system, guard, has_read_until, is_cheap=cheap.get(system, False)).worker]
+
+
+class Watcher:
+    def __init__(
+        self,
+        pipeline: Pipeline,
+        system: str,
+        guard: Guard | None,
+        has_read_until: Callable[[float], bool],
+        *,
+        is_cheap: bool,
+    ) -> None:
+        self._pipeline, self._system, self._guard, self._has_read_until = pipeline, system, guard, has_read_until
+        self._flows = [flow for flow in (pipeline.config.file or pipeline.config).flows if flow.system == system]
+        self._outcomes = [(flow.name, *outcome) for flow in self._flows for outcome in CHANGES]
+        self._mark_every = MARK_SECONDS if is_cheap else QUOTA_SECONDS
+        self._look_every = LOOK_SECONDS if is_cheap else QUOTA_SECONDS
+        self._retry_after = RETRY_SECONDS if is_cheap else QUOTA_RETRY_SECONDS
+        self._changes, self._counted_at = pipeline.stats.sum_of(self._outcomes), time.time()
+        self._busy = 0.0  # there were changes after this time, which no mark has followed yet
+        self._looked_at, self._marked_at = -self._look_every, -self._mark_every
+        self._has_failed = False
+        self.worker = Worker(pipeline, f"identity/{system}", self._run)
+
+    def _run(self, worker: Worker) -> None:
+        restores.release(self._pipeline, self._system, self._has_read_until)
+        worker.succeeded()
+        if self._guard is not None:
+            self._watch(self._guard, is_last=False)
+        worker.sleep(TICK_SECONDS)
+        if worker.stopping and self._guard is not None and not (worker.term and worker.term.is_over):
+            self._watch(self._guard, is_last=True)
+
+    def _watch(self, guard: Guard, *, is_last: bool) -> None:
+        self._count_changes()
+        now = time.monotonic()
+        is_troubled = bool(guard.doubt) or self._has_failed
+        if is_last:
+            if self._busy and not is_troubled:
+                self._look(guard, leaves_mark=True)
+            return
+        wants_mark = bool(self._busy) and now >= self._marked_at + self._mark_every
+        wants_mark |= guard.awaits_standbys and now >= self._looked_at + self._retry_after
+        is_due = now >= self._looked_at + (self._retry_after if is_troubled else self._look_every)
+        if (is_due or (wants_mark and not is_troubled)) and not all(map(self._pipeline.paused, self._flows)):
+            self._look(guard, leaves_mark=wants_mark)
+
+    def _count_changes(self) -> None:
+        now, changes = time.time(), self._pipeline.stats.sum_of(self._outcomes)
+        if changes != self._changes:
+            self._busy = self._counted_at
+        self._changes, self._counted_at = changes, now
+
+    def _look(self, guard: Guard, *, leaves_mark: bool) -> None:
+        """The threads that need the system report its failures, so this one does not."""
+        pipeline, self._has_failed = self._pipeline, True
+        connector = connector_with_state(pipeline.config, self._system, pipeline.state)
+        connector.term = self.worker.term
+        with suppress(Unavailable), closing(connector):
+            if leaves_mark:
+                guard.renew_mark(connector, busy=self._busy)
+                self._busy, self._marked_at = 0, time.monotonic()
+            else:
+                guard.check(connector)
+            self._has_failed = False
+        self._looked_at = time.monotonic()
