@@ -117,6 +117,8 @@ class Gap:
     reason: str  # a sentence for operators, which says what has happened
     kind: Literal["lost", "failover", "emptied", "cascaded", "restored"] = "lost"
     resource: str = ""  # empty: all of the system's
+    transaction: str = ""  # that has emptied it.  If that also fills it again, the hub expects no further rows
+    is_replaced: bool = False  # with `lost`: a new table has taken its place, and may still be being loaded
 
 
 @dataclass(slots=True)
@@ -453,6 +455,13 @@ class Connector:
         """Make rows what they were, from the `content` of `WholeRow` and `CascadedRows`, in the order given.
 
         A repeat must be harmless.  The system's events show these changes like anybody else's.
+        """
+        raise NotImplementedError
+
+    def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:
+        """The `content` of a `WholeRow`, for `put_back` to change only these keys of its `data` in a row that exists.
+
+        `if_blank`: only those that have no value or their default.  The result is `stale` if any has another.
         """
         raise NotImplementedError
 
