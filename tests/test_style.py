@@ -105,10 +105,11 @@ ARROWS = {
 HUB_LAYERS = [
     "__init__ _native catalogue codec compiled connector connector_faults effects expressions identities json_null"
     " jsontext packed pieces pii shares spec spelling state terms tracing units whole_rows",
-    "connectors", "leases", "links", "pages", "mapping", "logs", "config", "records", "ids", "merge", "edits", "commit",
-    "verification.budget", "pipeline", "gate.policy gate.claims gate.allowances", "identity", "worker", "kept", "gate",
-    "partitions", "inbound", "outbound", "runtime.roles", "derived", "operations", "tables", "upkeep",
-    "verification", "runtime",
+    "gate.policy", "connectors", "leases", "links", "pages", "mapping", "logs", "config", "records",
+    "identity.known identity.judgement identity.checks identity.witnesses", "ids", "merge", "edits", "commit",
+    "verification.budget", "pipeline", "gate.claims gate.allowances", "identity", "worker", "kept", "partitions.keys",
+    "gate", "partitions", "inbound", "outbound", "runtime.roles", "derived", "operations",
+    "gate.review gate.preview gate.gatekeeper", "tables", "upkeep", "verification", "runtime", "operations.plan",
 ]  # fmt: skip
 # Below the engine there is no world: time and randomness are passed in.
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}
@@ -194,7 +195,8 @@ def test_imports_follow_the_arrows(path: Path) -> None:
 
 def hub_layer(name: str) -> int:
     inner = name.removeprefix("hub").removeprefix(".") or "__init__"
-    return next((number for number, layer in enumerate(HUB_LAYERS) if covered(inner, set(layer.split()))), 0)
+    entries = [(entry, number) for number, layer in enumerate(HUB_LAYERS) for entry in layer.split()]
+    return max(((len(entry), number) for entry, number in entries if covered(inner, {entry})), default=(0, 0))[1]
 
 
 def test_the_hubs_folders_import_in_one_direction() -> None:

@@ -319,10 +319,11 @@ def test_rows_that_are_found_outside_the_filter_do_not_empty_a_target_unasked(st
         for number in range(20, 25):
             systems["erp"].records["", str(number)]["price"] = 100
     with type(running)(running.node, running.config) as again:
-        until(lambda: verification(again, "erp")["drift"] == 5)
+        assert "Records whose rows the flow no longer selects: 5." in question(again)["reason"]
+        (result,) = Reconciler(again.pipeline.state, again.config).with_store("erp", fix=True)
         await_passes(again, "erp", 3)
-        assert (len(systems["cache"].records), verification(again, "erp")["drift"]) == (25, 5)
-        Reconciler(again.pipeline.state, again.config).with_store("erp", fix=True)
+        assert (result["queued"], len(systems["cache"].records)) == (0, 25)
+        decide(again, "erp")
         until(lambda: len(systems["cache"].records) == 20)
         await_healthy(again)
 
@@ -339,15 +340,17 @@ def test_an_answer_does_not_cover_records_that_vanished_after_the_question(start
 
 
 def test_after_a_truncation_the_hub_waits_for_the_reload(start, systems):
-    running, erp, cache = start(AFTER_GAPS), systems["erp"], systems["cache"]
+    running, erp, cache = start(AFTER_GAPS + "reload_wait = 1"), systems["erp"], systems["cache"]
     erp.records.clear()
     report_gap(erp, "emptied")
     until(lambda: not erp.pages)
     for number in range(20):
         erp.put(f"{number:02}", name="Reloaded", price=number)
+    assert "unless more rows come back" in question(running)["why"]
+    erp.put("20", name="Late", price=20)
     until(lambda: cache.records == erp.records)
     await_healthy(running)
-    assert sorted(write.key for write in cache.writes if write.deleted) == ["20", "21", "22", "23", "24"]
+    assert sorted(write.key for write in cache.writes if write.deleted) == ["21", "22", "23", "24"]
 
 
 @pytest.mark.parametrize(("direction", "side"), [("in", "erp"), ("in", "hub"), ("both", "erp"), ("both", "hub")])

@@ -11,6 +11,7 @@ from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.derived import records
 from crdtsync.hub.derived.partitioned import PartitionedSources
 from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, Records, Source
+from crdtsync.hub.gate.policy import CHANGED_QUERY
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.query.views.view import Step, View
@@ -40,6 +41,7 @@ class Derivation:
         self.read_at = 0.0  # the monotonic time up to which `catch_up` has taken the changes
         self.own = Source(pipeline.state, entity)
         self.problems: dict[str, str] = {}  # by partition, why it is not computed
+        self.has_new_query = False  # some records may still be those of an earlier one
         self.view = View(definition, is_stopping)
 
     def close(self) -> None:
@@ -101,7 +103,8 @@ class Derivation:
 
     def write(self, step: Step, *, check_maps: bool = False) -> int:
         """Returns how many records differed."""
-        written = records.write(self.pipeline, self.entity, step.rows, check_maps=check_maps)
+        correlation = CHANGED_QUERY if self.has_new_query else ""
+        written = records.write(self.pipeline, self.entity, step.rows, check_maps=check_maps, correlation=correlation)
         problems = dict(step.problems)
         for key, reason in written.refused.items():
             problems[self.view.partition_of(key)] = f"{key!r:.200} cannot be stored. {reason}"

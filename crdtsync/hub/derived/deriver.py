@@ -86,7 +86,15 @@ class Deriver:
         if unknown := derivation.unknown_fields():
             self._worker.details = {}
             raise QueryError(f"The new query of {self._entity} is not applied. {unknown[0]}", hint="")
-        rows.put(state.DERIVED + self._entity, query)
+        derivation.has_new_query = rows.get(state.DERIVED + self._entity) is not None
+        if not derivation.has_new_query:
+            self._store_query(derivation)
+
+    def _store_query(self, derivation: Derivation) -> None:
+        """From now on, the gates of the targets take a deletion for a source's."""
+        query = fingerprint(self._pipeline.config.entities[self._entity])
+        self._pipeline.state.rows.put(state.DERIVED + self._entity, query)
+        derivation.has_new_query = False
 
     def _turn(self, derivation: Derivation) -> bool:
         """Take in the changes, and compute or verify some records.  Returns whether to go on at once."""
@@ -97,6 +105,8 @@ class Deriver:
                 derivation.write(step)
             is_busy = derivation.view.has_due()
             if not is_busy:
+                if derivation.has_new_query:
+                    self._store_query(derivation)
                 self._current_at = self._pipeline.derived_until[self._entity] = derivation.read_at
                 is_busy = self._verification.advance(derivation)
         self._doubts = [f"{self._entity} may be wrong. {text}" for text in derivation.unknown_fields()]

@@ -40,8 +40,8 @@ class Written:
 class _Cause:
     """What the records of one unit of work share."""
 
-    def __init__(self) -> None:
-        self.time, self.correlation = time.time(), state.unique_id()[5:]
+    def __init__(self, correlation: str) -> None:
+        self.time, self.correlation = time.time(), correlation or state.unique_id()[5:]
         self.links = [SettledLink(QUERY, 0, self.time, created=self.time)]
 
 
@@ -49,7 +49,7 @@ def is_valid_key(key: str) -> bool:
     return len(key.encode()) <= state.KEY_BYTES_MAX and "\0" not in key
 
 
-def write(pipeline: Pipeline, entity: str, rows: Rows, *, check_maps: bool = False) -> Written:
+def write(pipeline: Pipeline, entity: str, rows: Rows, *, check_maps: bool = False, correlation: str = "") -> Written:
     """With `check_maps`, it also restores the maps that services have changed."""
     keys, fields = list(filter(is_valid_key, rows)), pipeline.mergers[entity].fields
     written = Written(refused={key: KEY_RULE for key in rows.keys() - keys if rows[key] is not None})
@@ -57,7 +57,7 @@ def write(pipeline: Pipeline, entity: str, rows: Rows, *, check_maps: bool = Fal
         with pipeline.work() as work:
             if not pipeline.merging:
                 return written
-            records, cause = work.entity(entity), _Cause()
+            records, cause = work.entity(entity), _Cause(correlation)
             records.load(keys)
             for key in keys:
                 try:
@@ -71,7 +71,7 @@ def write(pipeline: Pipeline, entity: str, rows: Rows, *, check_maps: bool = Fal
         if len(keys) == 1:
             return Written(refused=written.refused | {keys[0]: str(error)})
         for key in keys:
-            alone = write(pipeline, entity, {key: rows[key]}, check_maps=check_maps)
+            alone = write(pipeline, entity, {key: rows[key]}, check_maps=check_maps, correlation=correlation)
             written.different += alone.different
             written.refused |= alone.refused
     return written

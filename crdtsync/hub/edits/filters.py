@@ -9,6 +9,7 @@ from __future__ import annotations
 from crdtsync.hub import expressions
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.logs import verifications
 from crdtsync.hub.pages import Arrival, Reading
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -59,10 +60,17 @@ class Filter:
         event, origin = reading.arrival.event, reading.arrival.origin
         if origin.baseline and self._flow.name in origin.filling:
             return False
+        if not origin.baseline and self._is_unconfirmed(work):
+            return False
         if not (self._flow.deletes and work.entity(self._flow.entity).layout.withdraws):
             return False
         is_complete = not reading.filtered or self._columns <= event.data.keys()
         return is_complete and (self._lists_records or event.type == "update")
+
+    def _is_unconfirmed(self, work: Work) -> bool:
+        """Whether the flow has changed, and a verification has yet to judge the rows that it no longer selects."""
+        report = verifications.load_report(work.state, self._flow.name, self._route.fingerprint)
+        return report is not None and report.has_changed and (report.finished is None or report.question is not None)
 
     def _merge(self, record: Record, arrival: Arrival) -> None:
         if not self._flow.dry_run:

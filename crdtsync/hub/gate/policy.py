@@ -27,7 +27,7 @@ FEW = 10  # rows, which are never a large share
 BRAKE_ROWS_MIN = 100  # reported deletions that `explicit_deletes_share` always lets pass
 # Of a table.  A typo or an unfinished load is likelier than a missed event, so less passes for those.
 SHARES: dict[Cause, float] = {"repair": 0.5, "reconcile": 0.5, "reload": 0.1, "changed file": 0.1}
-RECURRING: tuple[Cause, ...] = ("event", "repair", "reload")  # an answer can allow their deletions from then on
+CHANGED_QUERY = "changed-query"  # the correlation id of the changes that a derived entity's new query makes
 
 
 @dataclass(frozen=True)
@@ -39,6 +39,8 @@ class Harm:
     rows: int = 0  # the hub's own, which would be deleted, or replaced by those of other records
     cascaded: int = 0  # further rows that foreign keys would delete or change
     foreign: int = 0  # rows that would be overwritten, although the hub has neither written nor adopted them
+    reported: int = 0  # deletions in the last minute.  Unlike `rows`, it counts those of rows that have come back
+    vouched: int = 0  # rows that a person has allowed beforehand.  That does not cover a cascade
     doubt: str = ""  # a sentence, if something speaks against the evidence that the rows are gone
 
 
@@ -52,12 +54,14 @@ def judge(flow: Flow, harm: Harm, allowed: Container[Cause] = ()) -> Verdict:
     """`allowed` are the causes whose deletions a person has allowed for this flow."""
     if harm.foreign and (flow.existing == "ask" or harm.cause == "changed file"):
         return Verdict("ask", "The hub has not written these rows, and they differ from its records.")
-    if not harm.rows:
+    if not (harm.rows or harm.reported):
         return Verdict()
     if harm.doubt:
         return Verdict("ask", harm.doubt)
     if harm.cause in allowed:
         return Verdict("delay", "The load may not be complete.") if harm.cause == "reload" else Verdict()
+    if harm.rows <= harm.vouched and not (harm.cascaded or harm.reported):
+        return Verdict()
     if harm.cause == "event":
         return _judge_reported(flow, harm)
     if harm.cascaded and harm.cause in ("undo", "reload"):
@@ -68,8 +72,7 @@ def judge(flow: Flow, harm: Harm, allowed: Container[Cause] = ()) -> Verdict:
 
 
 def _judge_reported(flow: Flow, harm: Harm) -> Verdict:
-    """`harm.rows` are those of one minute."""
-    if 0 < flow.explicit_deletes_max < harm.rows:
+    if 0 < flow.explicit_deletes_max < max(harm.reported, harm.rows):
         return Verdict("ask", f"{flow.system} has deleted more than {flow.explicit_deletes_max:,} records in a minute.")
     share = flow.explicit_deletes_share
     if share and harm.rows > max(BRAKE_ROWS_MIN, share * harm.table_rows):

@@ -12,6 +12,7 @@
 | `intake`     | runs a page through the stages                                      |
 | `express`    | a compiled shortcut through them, for a database's ordinary changes |
 | `gaps`       | notes what a log has missed, and holds back a burst of deletions    |
+| `brakes`     | tells such a burst from ordinary deletions                          |
 | `quarantine` | sets aside the events that cannot be applied                        |
 | `reporting`  | the event log's entries and the statistics of a page                |
 | `remapping`  | adapts a flow's links to fields that it reads in a new way          |

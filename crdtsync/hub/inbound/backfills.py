@@ -80,7 +80,8 @@ class Backfills:
     def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> bool:
         """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
         config = self._pipeline.config
-        routes = [route for route in self._intake.routes if route.flow.name not in self.blocked]
+        waiting = {*self.blocked, *self._intake.gaps.unread}
+        routes = [route for route in self._intake.routes if route.flow.name not in waiting]
         # An order may have another address than its account, and would be taken for somebody else's.
         routes.sort(key=lambda route: not shops.reads_accounts(config, route.flow))
         for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):

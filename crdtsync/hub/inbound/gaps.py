@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import logging
+import threading
 import time
-from collections import deque
 from collections.abc import Collection, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.gate.addresses import awaits_preview
+from crdtsync.hub.inbound.brakes import Brake
 from crdtsync.hub.logs import heartbeats, verifications
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.pipeline import Pipeline
@@ -16,7 +18,6 @@ from crdtsync.hub.spec import Flow
 
 log = logging.getLogger("crdtsync.hub")
 
-BRAKE_SECONDS = 60  # over which `explicit_deletes_max` counts
 FAILING_SECONDS_MAX = 60  # for which writes wait for a stream that fails, or after a gap for a verification that does
 
 
@@ -26,7 +27,15 @@ class Gaps:
     def __init__(self, pipeline: Pipeline, routes: Sequence[Route], verified: Collection[str]) -> None:
         self._pipeline, self._store, self.verified = pipeline, pipeline.state, verified
         self._flows = [route.flow for route in routes]
-        self._brakes = [_Brake(flow) for flow in self._flows if flow.explicit_deletes_max and flow.name in verified]
+        self._brakes = [
+            Brake(pipeline, route)
+            for route in routes
+            if (route.flow.explicit_deletes_max or route.flow.explicit_deletes_share) and route.flow.name in verified
+        ]
+        self._weighing = threading.Lock()  # not the pipeline's, since a brake may ask the system
+        # By name, the resources of the flows that are not read until `gate/preview.py` has accepted them.
+        self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
+        self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
         self._started = time.time()
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
 
@@ -39,9 +48,25 @@ class Gaps:
         for flow in self._flows_of(gap.resource):
             if flow.name in self.verified:
                 log.warning("%s is verified at once. %s", flow.name, reason)
-                self._open(flow, gap.kind, reason, at_takeover=self._is_at_takeover(flow, gap, read_until))
+                self._note_truncation(flow, gap)
+                at_takeover = self._is_at_takeover(flow, gap, read_until)
+                self._open(flow, gap.kind, reason, at_takeover=at_takeover, is_reload=gap.is_replaced)
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def _note_truncation(self, flow: Flow, gap: Gap) -> None:
+        """A reload that is under way does not end with a later transaction."""
+        earlier = verifications.open_gap(self._store, flow.name)
+        if gap.kind == "emptied" and gap.transaction and not (earlier and earlier.is_reload):
+            self._truncations[gap.resource] = gap.transaction
+
+    def _note_refills(self, events: list[Event]) -> None:
+        """A table that is filled again in the transaction that has emptied it is complete at the commit."""
+        for resource, transaction in list(self._truncations.items()):
+            if transactions := {event.transaction for event in events if event.resource == resource}:
+                for flow in self._flows_of(resource) if transaction in transactions else ():
+                    verifications.note_refill(self._store, flow.name)
+                del self._truncations[resource]
 
     def _is_at_takeover(self, flow: Flow, gap: Gap, read_until: float) -> bool:
         """Whether the log is gone for a time in which another node may have run the system."""
@@ -64,31 +89,61 @@ class Gaps:
     def _flows_of(self, resource: str) -> list[Flow]:
         return [flow for flow in self._flows if not resource or flow.resource in ("", resource)]
 
-    def _hold(self, braked: Flow) -> None:
-        """No flow of the resource gets the deletions, so each has to find them."""
-        reason = f"{braked.system} has deleted more than {braked.explicit_deletes_max:,} records in a minute."
-        for flow in self._flows_of(braked.resource):
+    def _hold(self, resource: str, kind: verifications.GapKind, reason: str) -> None:
+        """No flow of the resource gets the events, so each has to find what they have changed."""
+        for flow in self._flows_of(resource):
             if flow.name in self.verified:
-                self._open(flow, "held", reason)
+                self._open(flow, kind, reason)
             elif flow.deletes and not flow.dry_run:
                 flow_conflicts.open_about_gap(self._store, flow, reason)
 
-    def _open(self, flow: Flow, kind: verifications.GapKind, reason: str, *, at_takeover: bool = False) -> None:
+    def _open(
+        self,
+        flow: Flow,
+        kind: verifications.GapKind,
+        reason: str,
+        *,
+        at_takeover: bool = False,
+        is_reload: bool = False,
+    ) -> None:
         with self._pipeline.lock:
             self._watched[flow.resource] = time.monotonic()
-            verifications.note_gap(self._store, flow.name, kind, reason, at_takeover=at_takeover)
+            verifications.note_gap(self._store, flow.name, kind, reason, at_takeover=at_takeover, is_reload=is_reload)
 
     def screen(self, events: list[Event]) -> list[Event]:
-        """The events without the deletions that are held back."""
-        if not (self._brakes or self._watched):
-            return events
-        with self._pipeline.lock:
+        """The events without those that are held back.  Raises Unavailable."""
+        if self.unread:
+            events = self._without_unread(events)
+        if self._brakes:
+            events = self._without_bursts(events)
+        if self._watched:
+            with self._pipeline.lock:
+                self._note_refills(events)
+                touched = {"", *(event.resource for event in events)}
+                self._watched |= dict.fromkeys(touched & self._watched.keys(), time.monotonic())
+        return events
+
+    def _without_unread(self, events: list[Event]) -> list[Event]:
+        for name, resource in self.unread.items():
+            passing = [event for event in events if resource not in ("", event.resource)]
+            if len(passing) < len(events):
+                self._hold(resource, "lost", f"{name} was not read while it had a new `resource` or `key`.")
+            events = passing
+        return events
+
+    def start_reading(self, flow: Flow) -> None:
+        self.unread = {name: resource for name, resource in self.unread.items() if name != flow.name}
+
+    def _without_bursts(self, events: list[Event]) -> list[Event]:
+        with_deletions = {event.resource for event in events if event.deleted}
+        with self._weighing:
             for brake in self._brakes:
-                if brake.holds(events):
-                    self._hold(brake.flow)
+                flow = brake.flow
+                if not (brake.is_counting or flow.resource in with_deletions or (with_deletions and not flow.resource)):
+                    continue
+                if reason := brake.weigh(events):
+                    self._hold(flow.resource, "held", reason)
                     events = [event for event in events if not brake.is_deletion(event)]
-            touched = {"", *(event.resource for event in events)}
-            self._watched |= dict.fromkeys(touched & self._watched.keys(), time.monotonic())
         return events
 
     def quiet_for(self, flow: Flow) -> float:
@@ -100,19 +155,9 @@ class Gaps:
         with self._pipeline.lock:
             self._watched.pop(flow.resource, None)
 
-
-class _Brake:
-    """Counts the deletions that a system reports for one flow."""
-
-    def __init__(self, flow: Flow) -> None:
-        self.flow = flow
-        self._times: deque[float] = deque(maxlen=flow.explicit_deletes_max + 1)  # of the latest ones
-
-    def is_deletion(self, event: Event) -> bool:
-        return event.deleted and not (event.own or event.erase) and self.flow.resource in ("", event.resource)
-
-    def holds(self, events: list[Event]) -> bool:
-        """Whether the events have deletions, and these exceed the limit."""
-        now, deletions = time.monotonic(), sum(map(self.is_deletion, events))
-        self._times.extend([now] * deletions)
-        return deletions > 0 and len(self._times) == self._times.maxlen and self._times[0] > now - BRAKE_SECONDS
+    def release_brake(self, flow: Flow) -> None:
+        """The deletions that it has held back have been decided."""
+        with self._weighing:
+            for brake in self._brakes:
+                if brake.flow.name == flow.name:
+                    brake.release()

@@ -79,6 +79,8 @@ class InboxReader:
                 check_events(events, "complete_webhooks")
             if any(map(deletions.may_be_outdated, events)):
                 events = deletions.confirmed(events, worker.connector, worker.flows)
+            if not (origin.attempts or origin.baseline):
+                events = self._intake.gaps.screen(events)
             self._intake.apply(events, origin)
 
     def _events_of(self, entry: dict[str, Any]) -> tuple[Origin, list[Event]]:

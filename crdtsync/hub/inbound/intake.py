@@ -61,8 +61,6 @@ class Intake:
         """Store the effects of the events, and with the last of them `rows`, such as a position.  It does not sync."""
         if events and not origin.attempts:
             self._quarantine.check_room()
-            if not origin.baseline:
-                events = self.gaps.screen(events)
         size = DOCUMENTS_AT_ONCE if self._documents.takes_any(events) else EVENTS_AT_ONCE
         for start in range(0, max(len(events), 1), size):
             page = events[start : start + size]

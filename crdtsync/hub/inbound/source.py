@@ -38,6 +38,7 @@ class Source:
             methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
             flows = [flow for flow in connector.flows if flow.verify and not (flow.movements or flow.dry_run)]
             self.verified = {flow.name for flow in flows if flow.deliver == "state" and connector.lists_records(flow)}
+            self.surveyed = self.verified if connector.can("look_up") else set[str]()  # before their first write
             self._lag = float(connector.lag())
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
         self._system, self.gaps = system, self._intake.gaps
@@ -73,7 +74,8 @@ class Source:
 
     def has_baseline(self, flow: Flow) -> bool:
         """Whether the hub has seen what the system had when the flow began."""
-        complete = self._backfills.is_complete(self._reader_of(flow))
+        reader = self._reader_of(flow)
+        complete = self._backfills.is_complete(reader) and reader.flow.name not in self.gaps.unread
         return self._ready and complete and "stream" not in self._pages.unstarted
 
     def may_write(self, flow: Flow) -> bool:
@@ -100,7 +102,7 @@ class Source:
     def take_fetched(self, flow: Flow, events: list[Event]) -> None:
         for event in events:
             event.current = True
-        self._intake.apply(events, Origin("poll", time.time(), self._reader_of(flow).flow.name))
+        self._intake.apply(self.gaps.screen(events), Origin("poll", time.time(), self._reader_of(flow).flow.name))
 
     def catch_up(self, flow: Flow, waiting: Worker) -> None:
         """Return after a complete poll that began after this call, if polls bring movements of the flow's entity."""

@@ -134,6 +134,8 @@ class PageReader:
         """Returns the stored position."""
         if page.gaps or page.rescan:
             self._note_gaps(page)
+        if page.events and (events := self._intake.gaps.screen(page.events)) is not page.events:
+            page = dataclasses.replace(page, events=events)
         key, moved = self._position_key(method), page.position is not None and page.position != position
         origin, rows = Origin(method, time.time()), {key: page.position} if moved else None
         if method == "stream" and self._transactions is not None:

@@ -43,6 +43,7 @@ class ChangedRecord(Struct, array_like=True, gc=False):
 
     key: str
     version: int  # of the record after the change
+    kind: ChangeKind
 
 
 class Movement(Struct, array_like=True, gc=False):
@@ -58,7 +59,6 @@ class Movement(Struct, array_like=True, gc=False):
 class Change(ChangedRecord, gc=False, omit_defaults=True):
     """What one system changed in one record.  It is stored as a list of its fields, so only append."""
 
-    kind: ChangeKind
     time: Time  # in the source
     system: str
     transaction: str  # empty if the system has none

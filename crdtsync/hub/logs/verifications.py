@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct
 
 from crdtsync.hub import state
+from crdtsync.hub.gate.policy import Cause
 from crdtsync.hub.state import State
 
 # See `Gap`.  `held`: the hub has held deletions back.
@@ -26,6 +27,7 @@ class OpenGap(Struct):
     reason: str
     since: float
     at_takeover: bool = False  # it may hide writes of another node, of which this one has no record
+    is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
 
 
 class Question(Struct):
@@ -34,6 +36,8 @@ class Question(Struct):
     conflict: str  # its id
     records: int  # how many it is about
     gap: str  # the id of the gap that was open when they were last counted, if any
+    cause: Cause = "repair"
+    passes_at: float = 0  # without an answer, if it ever does
 
 
 class Report(Struct):
@@ -60,14 +64,24 @@ def open_gap(store: State, flow: str) -> OpenGap | None:
     return None if row is None else msgspec.convert(row, OpenGap)
 
 
-def note_gap(store: State, flow: str, kind: GapKind, reason: str, *, at_takeover: bool = False) -> None:
+def note_gap(
+    store: State, flow: str, kind: GapKind, reason: str, *, at_takeover: bool = False, is_reload: bool = False
+) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
     earlier = open_gap(store, flow) or OpenGap("", [], "", time.time())
     if "restored" in earlier.kinds and kind != "restored":
         reason = earlier.reason
     kinds = sorted({*earlier.kinds, kind})
     gap = OpenGap(state.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
+    gap.is_reload = earlier.is_reload or is_reload or kind == "emptied"
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
+
+
+def note_refill(store: State, flow: str) -> None:
+    """The transaction that has emptied the flow's table has also loaded it.  Hold the pipeline's lock."""
+    if (gap := open_gap(store, flow)) is not None:
+        gap.is_reload = False
+        store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 
 def load_report(store: State, flow: str, fingerprint: str) -> Report | None:

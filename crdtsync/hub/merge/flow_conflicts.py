@@ -42,11 +42,13 @@ def open_conflict(
     follow: str = "",
     keep: str = "",
     always: str = "",
+    why: str = "",
     effects: Sequence[Effect] = (),
 ) -> str:
     """Returns its id.  `follow` and `keep` say what the system's side and the hub's side will do.
 
-    `effects` are what waits.  `always` says what the system's side allows from then on, if it is chosen with `always`.
+    `effects` are what waits, and `why` is the policy's reason for that.  `always` says what the system's side allows
+    from then on, if a person wants that.
     """
     id, now = state.digest(state.unique_id())[:12], time.time()
     answers = {flow.system: follow, STORE if flow.system == "hub" else "hub": keep}
@@ -56,7 +58,7 @@ def open_conflict(
         "value": None, "winner": "", "time": now, "correlation": "", "level": 0, "status": "open", "closed": None,
         "priority": max([0, *(field.priority for field in flow.fields.values())]), "deadline": now + Field().deadline,
         "by": "", "reason": reason, "flow": flow.name, "cause": reason, "effects": msgspec.to_builtins(list(effects)),
-        "always": always, "is_always": False,
+        "why": why, "always": always, "is_always": False,
     }  # fmt: skip
     store.rows.put(state.OPEN_CONFLICTS + id, row)
     log.warning("%s: %s Decide with: crdtsync hub conflicts show %s", flow.name, reason, id)
@@ -74,9 +76,12 @@ def is_about_flow(row: Row) -> bool:
     return "flow" in row
 
 
+def open_conflicts(store: State, *kinds: Kind) -> list[Row]:
+    return [row for _, row in store.rows.items(state.OPEN_CONFLICTS) if row["kind"] in kinds]
+
+
 def open_conflicts_of(store: State, flow: str, *kinds: Kind) -> list[Row]:
-    rows = (row for _, row in store.rows.items(state.OPEN_CONFLICTS))
-    return [row for row in rows if row.get("flow") == flow and row["kind"] in kinds]
+    return [row for row in open_conflicts(store, *kinds) if row["flow"] == flow]
 
 
 def resolve(store: State, row: Row, value: Any, by: str, reason: str, *, always: bool = False) -> None:
@@ -103,3 +108,8 @@ def winner_of(store: State, id: str) -> str:
     """The side that a person has chosen, or ""."""
     row = store.rows.get(state.CLOSED_CONFLICTS + id)
     return row["winner"] if row is not None and row["status"] == "resolved" else ""
+
+
+def is_for_always(store: State, id: str) -> bool:
+    """Whether the answer is to hold from now on."""
+    return bool(store.rows.get(state.CLOSED_CONFLICTS + id, {}).get("is_always"))

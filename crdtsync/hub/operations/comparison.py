@@ -79,7 +79,7 @@ class Comparison:
         on_step: Callable[[bool], None],
         known: Known | None = None,
     ) -> None:
-        self._store, self._side, self._connector, self._on_step = store, side, connector, on_step
+        self._store, self.side, self._connector, self._on_step = store, side, connector, on_step
         self._known, self._seen = known or Known(), KeySet()
         self._skipped: list[Listed] = []  # their keys are not in `_seen` yet
         self._all_skipped = self._all_agreed = True
@@ -107,7 +107,7 @@ class Comparison:
         self.read += len(page.records) + len(page.keyless)
         self.keyless += len(page.keyless)
         mismatches = self.compare(page.records)
-        if not self._side.flow.inbound:
+        if not self.side.flow.inbound:
             self._strangers.update(plain_form(each.key) for each in mismatches if not each.merged.version)
         self.unjudged += page.strays
         # A range that is skipped later would lack the key of a stray, whose record would then seem to have vanished.
@@ -119,7 +119,7 @@ class Comparison:
 
     def compare(self, records: list[tuple[str, Event]]) -> list[Mismatch]:
         """Compare records that were read from the system with the store as it is now."""
-        side, found = self._side, []
+        side, found = self.side, []
         unclear = side.not_plainly_equal(self._store, records)
         states = side.states(self._store, [key for key, _ in unclear])
         for (key, event), (merged, link) in zip(unclear, states, strict=True):
@@ -150,7 +150,7 @@ class Comparison:
 
     def _absent(self) -> Iterator[list[Mismatch]]:
         self._see_skipped()
-        for keys in chunks(record_keys(self._store, self._side.flow.entity), KEYS_AT_ONCE):
+        for keys in chunks(record_keys(self._store, self.side.flow.entity), KEYS_AT_ONCE):
             if found := self.expected(self._unlike_strangers(self._seen.absent(keys))):
                 yield found
             self._on_step(False)
@@ -162,7 +162,7 @@ class Comparison:
 
     def expected(self, keys: list[str]) -> list[Mismatch]:
         """Of records that were not listed, those that the system should have had all through the pass."""
-        side, keys = self._side, self._side.existing(self._store, keys)
+        side, keys = self.side, self.side.existing(self._store, keys)
         missing = [
             Mismatch(key, None, [Difference("missing")], merged, link)
             for key, (merged, link) in zip(keys, side.states(self._store, keys), strict=True)
@@ -174,14 +174,19 @@ class Comparison:
 
     def _in_place(self, keys: list[str]) -> list[str]:
         """A row that the hub is moving can be under either key, and is not recognised under the new one yet."""
-        places = Places(Work(self._store), self._side.route)
+        places = Places(Work(self._store), self.side.route)
         in_place = [key for key in keys if not ((old := places.get(key).location) and places.get(old).move)]
         self.unjudged += len(keys) - len(in_place)
         return in_place
 
-    def may_be_keyless(self) -> bool:
-        """Whether the absent records may be those that were listed without a readable key."""
-        return self.keyless > 0 and not self._connector.can("fetch")
+    def doubt_about_absence(self) -> str:
+        """After `listed`: why the records that were not listed may exist all the same, if they may."""
+        flow = self.side.flow
+        if not self.read:
+            return f"{flow.system} has listed no records at all."
+        if self.keyless and not self._connector.can("fetch"):
+            return "The missing records may be those without a readable key."
+        return "" if self._connector.proves_absence(flow) else "Nothing says that the listing is complete."
 
     def deletions(self, vanished: dict[str, Vanished]) -> Iterator[list[Event]]:
         """Ask the system again, since paging can skip a record.  Yields the events that say what became of them."""
@@ -189,7 +194,7 @@ class Comparison:
         for refs in chunks(
             (each.ref for each in vanished.values() if can_fetch and each.ref is not None), FETCHED_AT_ONCE
         ):
-            events = self._connector.fetch(self._side.flow, refs)
+            events = self._connector.fetch(self.side.flow, refs)
             check_events(events, "fetch")
             yield events
             self._on_step(True)
@@ -203,6 +208,6 @@ class Comparison:
 
     def _deletion(self, key: str, version: Version) -> Event:
         """At the last known version, so that anything that the system reports afterwards overrides it."""
-        route = self._side.route
+        route = self.side.route
         after = math.nextafter(version, math.inf) if route.rules.history else version
-        return Event("", self._side.key_data(self._store, key), deleted=True, version=after)
+        return Event("", self.side.key_data(self._store, key), deleted=True, version=after)

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.logs import cursors, metrics, verifications
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.stats import Histogram
@@ -21,6 +22,18 @@ RECENT_SECONDS = 30  # latency counts for the minutes that reach into this time
 LASTING_MINUTES = 5  # as in the alert
 DELIVERIES_MIN = 10  # a single one after an outage says little
 STALLED_SECONDS = 10  # beyond `latency_max`, from which a flow is degraded at once
+QUESTIONS = {  # by the kind of a flow's conflict
+    "gap": "Changes were lost.",
+    "existing": "The target has rows of its own, which are not overwritten until a person decides.",
+    "removals": "Deletions wait for a person.",
+    "changed": "Its new `resource` or `key` waits for a person.",
+}
+
+
+def withheld_writes(store: State, flow: FlowInfo) -> list[str]:
+    """A reason for a flow whose gate has withheld writes, about which no conflict asks yet."""
+    is_withholding = flow.outbound and Claims(store, flow).withheld_at
+    return ["Writes that would destroy rows are withheld while the hub counts them."] if is_withholding else []
 
 
 def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:

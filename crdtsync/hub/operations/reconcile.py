@@ -20,24 +20,30 @@ from crdtsync.hub import codec, state
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
+from crdtsync.hub.gate import cascades
+from crdtsync.hub.gate.claims import Claims
+from crdtsync.hub.gate.policy import Harm, judge
+from crdtsync.hub.identity.checks import doubt
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.operations.actions import deliver_again
-from crdtsync.hub.operations.comparison import Comparison, Mismatch, Vanished
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch, Vanished
 from crdtsync.hub.operations.description import check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.listing import Listed, Listing
 from crdtsync.hub.operations.reading import shown
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
-from crdtsync.hub.pages import Invalid
+from crdtsync.hub.pages import Invalid, chunks
 from crdtsync.hub.partitions.layout import part_in
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, HubConfig
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
-DECIDE = "The hub asks what to do in a conflict: see `crdtsync hub conflicts list`."
+MAX_DELETES = 100
+CONFLICTS = "See `crdtsync hub conflicts list`."
+DECIDE = f"The hub asks what to do in a conflict. {CONFLICTS}"
 
 
 class Outcome:
@@ -75,7 +81,7 @@ class Reconciler:
         self._store, self._config, self._limit, self._progress = store, config, limit, progress
         self._cipher, self._published = Cipher.of(config), describe(store)
         check_key(store, self._cipher)
-        routes = list(compile_routes(config, self._cipher, store).values())
+        routes = self._routes = list(compile_routes(config, self._cipher, store).values())
         if entity:
             self._published.entity(entity)
         self._sides = [side for side in sides_of(routes) if entity in ("", side.flow.entity)]
@@ -100,6 +106,8 @@ class Reconciler:
         """A failure of the system ends the block, and goes into the outcome."""
         try:
             with closing(connect(self._config, side.flow.system, self._store)) as connector:
+                if reason := doubt(self._store, connector):
+                    raise Unavailable(reason)
                 yield connector
         except NotImplementedError as error:
             outcome.row["skipped"] = str(error) or f"{side.flow.system} cannot list its records for this flow."
@@ -115,8 +123,12 @@ class Reconciler:
 
     # -- against the store
 
-    def with_store(self, name: str = "", fix: bool = False, max_deletes: int = 100) -> list[Row]:
-        """Compare a flow or a system with the store, a derived entity with its query, or all of them."""
+    def with_store(self, name: str = "", fix: bool = False, max_deletes: int = MAX_DELETES) -> list[Row]:
+        """Compare a flow or a system with the store, a derived entity with its query, or all of them.
+
+        Missed deletions have to pass the gate's policy.  With any other `max_deletes` than the default, a person allows
+        that many, unless they cascade or wait in a conflict.
+        """
         derived = [entity for entity in self._derived if name in ("", entity.name)]
         has_sides = any(name in ("", side.flow.system, *side.names) for side in self._sides)
         sides = self._named(name) if has_sides or not derived else []
@@ -158,13 +170,15 @@ class Reconciler:
         if fix and gap is not None and "restored" in gap.kinds:
             outcome.note(f"Nothing was repaired, because {side.flow.system} was restored. {DECIDE}")
             fix = False
+        removed: list[Mismatch] = []  # whose repair deletes rows.  They are judged together
         for page, mismatches in comparison.listed():
             self._add_keyless(outcome, page)
             different = [each for each in mismatches if each.differences]
             for each in different:
                 outcome.add(each.key, each.differences)
             if fix:
-                self._repair_listed(side, outcome, different)
+                removed += [each for each in different if _is_removal(side, each)]
+                self._repair_listed(side, outcome, [each for each in different if not _is_removal(side, each)])
         if comparison.waiting:
             outcome.note(
                 f"Stock levels that wait for their orders or for a person: {len(comparison.waiting):,}. "
@@ -178,14 +192,21 @@ class Reconciler:
             if fix:
                 self._repair(side, undelivered := [each.key for each in mismatches if not each.link.exists], [])
                 outcome.row["queued"] += len(undelivered)
-        if fix and vanished:
-            self._delete(comparison, side, outcome, vanished, max_deletes)
+        if fix and (not side.flow.inbound or self._may_delete(comparison, outcome, vanished, removed, max_deletes)):
+            self._repair_listed(side, outcome, removed)
+            for events in comparison.deletions(vanished):
+                self._repair(side, [], events)
+                outcome.row["queued"] += len(events)
 
     def _repair_listed(self, side: Side, outcome: Outcome, mismatches: list[Mismatch]) -> None:
         keys, news = [], []
+        claims = Claims(self._store, side.flow).of([each.key for each in mismatches])
         for key, event, differences, merged, link in mismatches:
             if obstacle := side.obstacle(differences[0].kind, merged):
                 outcome.note(obstacle)
+                continue
+            if key in claims and claims[key].status != "allowed":
+                outcome.note(f"Rows that wait for a decision, or are not the hub's, are left alone. {CONFLICTS}")
                 continue
             keys.append(key)
             if event is not None and side.is_news(key, event, link):
@@ -193,22 +214,42 @@ class Reconciler:
         self._repair(side, keys, news)
         outcome.row["queued"] += len(keys)
 
-    def _delete(
-        self, comparison: Comparison, side: Side, outcome: Outcome, vanished: dict[str, Vanished], max_deletes: int
-    ) -> None:
-        if comparison.may_be_keyless():
-            outcome.note("No deletion was applied, because the missing records may be those without a readable key.")
-        elif len(vanished) > max_deletes:
-            outcome.note(
-                f"No deletion was applied, because {len(vanished):,} are more than the limit of {max_deletes:,}."
-            )
-        elif not comparison.read:
-            verifications.note_gap(self._store, side.flow.name, "lost", "`reconcile` has found no records.")
-            outcome.note(f"No deletion was applied, because {side.flow.system} has no records at all. {DECIDE}")
+    def _may_delete(
+        self,
+        comparison: Comparison,
+        outcome: Outcome,
+        vanished: dict[str, Vanished],
+        outside: list[Mismatch],
+        max_deletes: int,
+    ) -> bool:
+        """Whether the records that a source lacks, or no longer selects, pass the gate's policy."""
+        side, store, keys = comparison.side, self._store, [*vanished, *(each.key for each in outside)]
+        flow, fingerprint = side.flow, side.route.fingerprint
+        if not keys or not flow.deletes:
+            return True
+        if len(keys) > max_deletes:
+            outcome.note(f"No deletion was applied, because {len(keys):,} are more than the limit of {max_deletes:,}.")
+            return False
+        report, gap = verifications.load_report(store, flow.name, fingerprint), verifications.open_gap(store, flow.name)
+        if report is not None and (report.question or report.has_changed or (gap and _is_suspect(gap))):
+            reason = "The hub's own verification is judging them."
         else:
-            for events in comparison.deletions(vanished):
-                self._repair(side, [], events)
-                outcome.row["queued"] += len(events)
+            reached = cascades.in_other_systems(self._config, store, self._routes, side.route, keys)
+            harm = Harm(
+                "reconcile",
+                comparison.read + len(vanished),
+                len(keys),
+                sum(each.rows for each in reached),
+                vouched=0 if max_deletes == MAX_DELETES else max_deletes,
+                doubt=comparison.doubt_about_absence() if vanished else "",
+            )
+            reason = judge(flow, harm).reason
+        if reason and report is not None:
+            store.rows.put(state.VERIFY_REQUESTS + flow.name, state.unique_id())
+        if reason:
+            advice = DECIDE if report is not None else "If they are right, give their number as --max-deletes."
+            outcome.note(f"No deletion was applied to {len(keys):,} missing records. {reason} {advice}")
+        return not reason
 
     def _repair(self, side: Side, keys: list[str], events: list[Event]) -> None:
         """Have the hub read the events, and deliver the records with these keys."""
@@ -222,8 +263,8 @@ class Reconciler:
                 self._store, side.flow.system, [queues.pack_event(event) for event in events],
                 self._cipher if personal else None, received=time.time(), flow=side.flow.name, baseline=True,
             )  # fmt: skip
-        if keys and side.writer:
-            deliver_again(self._store, side.writer.flow.name, keys)
+        for some in chunks(keys, KEYS_AT_ONCE) if side.writer else ():
+            deliver_again(self._store, side.names[1], some)
 
     # -- against each other
 
@@ -279,3 +320,14 @@ class Reconciler:
         found = side.route.mapper.fields.comparable(key, {name: values[name]}, link.known, merged.values)
         values = merged.values | (side.writer.mapper.select(merged.values) if side.writer else {})
         return name in values and replace(link, known=found, pending={}).has(name, values[name])
+
+
+def _is_removal(side: Side, mismatch: Mismatch) -> bool:
+    """Whether it is a row that a target should not have, or one that has left a source's filter."""
+    if not side.flow.inbound:
+        return mismatch.differences[0].kind == "extra" and bool(mismatch.merged.version)
+    return mismatch.event is not None and side.leaves_out(mismatch.event)
+
+
+def _is_suspect(gap: verifications.OpenGap) -> bool:
+    return gap.is_reload or "held" in gap.kinds

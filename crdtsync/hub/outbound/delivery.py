@@ -16,9 +16,13 @@ from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
 from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.gate.gate import WITHHELD
+from crdtsync.hub.gate.survey import Surveyor
+from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues
 from crdtsync.hub.outbound.backlog import Backlog, Due, has_position
+from crdtsync.hub.outbound.first_copy import FirstCopy
 from crdtsync.hub.outbound.moves import Mover
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
@@ -48,7 +52,7 @@ class Interrupted(Exception):
 class Delivery:
     def __init__(self, pipeline: Pipeline, route: Route, source: Source) -> None:
         flow = route.flow
-        self._pipeline, self._route, self._flow, self._source = pipeline, route, flow, source
+        self._pipeline, self.route, self._flow, self._source = pipeline, route, flow, source
         self.worker = Worker(pipeline, queues.outbox(flow.name), self._run, flow.system, [flow])
         self._planner = TwoWay(pipeline, route) if route.two_way else OneWay(pipeline, route)
         self._writer = Writer(flow, self._planner, self.worker)
@@ -56,6 +60,9 @@ class Delivery:
         self._judge: Judge | None = None
         if isinstance(self._planner, TwoWay) and route.offers:
             self._judge = Judge(pipeline, route, self._planner.levels, source)
+        self.first_copy = FirstCopy(pipeline, route)
+        self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in source.surveyed)
+        self._has_noted_first_copy = False
         self._moving = False  # the mover has more to do
         self._size = min(flow.batch_size, max(1, int(flow.rate))) if flow.rate else flow.batch_size
         self._serving = False  # the last look at the operators' requests found some
@@ -67,13 +74,14 @@ class Delivery:
     # -- the pace
 
     def _run(self, worker: Worker) -> None:
+        self._survey()
         if self._is_held():
             worker.state = "waiting"
             worker.sleep(WAKE / 4)
             return
         try:
             with (
-                closing(Backlog(self._pipeline, self._route)) as backlog,
+                closing(Backlog(self._pipeline, self.route)) as backlog,
                 closing(queues.Reader(self._pipeline.state, queues.outbox(self._flow.name))) as requests,
             ):
                 self._follow(backlog, requests)
@@ -115,7 +123,17 @@ class Delivery:
         if due is None or not due.more:
             behind.discard(flow.name)
             self.delivered_until = self.delivered_until if self._moving else asked
+            self._note_first_copy()
         return due
+
+    def _survey(self) -> None:
+        self._surveyor.advance(lambda: self.worker.connector)
+
+    def _note_first_copy(self) -> None:
+        self.first_copy.note(self.delivered_until)
+        if self.first_copy.is_done and not self._has_noted_first_copy:
+            self._surveyor.note_delivered()
+            self._has_noted_first_copy = True
 
     def _move_rows(self) -> None:
         """Carry out renames for a while, and deliver the records that have waited for them."""
@@ -143,7 +161,11 @@ class Delivery:
             raise Interrupted
 
     def _is_held(self) -> bool:
-        return self._route.two_way and not self._source.may_write(self._flow)
+        if why_writes_wait(self._pipeline, self._flow):
+            return True
+        if self.route.two_way:
+            return not self._source.may_write(self._flow)
+        return not self._surveyor.is_done
 
     def _serve(self, requests: queues.Reader) -> None:
         """Deliver a batch of the records that an operator has asked for."""
@@ -241,7 +263,7 @@ class Delivery:
 
     def _measure(self, items: list[Item], results: list[Result], force: bool) -> None:
         stats, name, now = self._pipeline.stats, self._flow.name, time.time()
-        for status, number in Counter([result.status for result in results]).items():
+        for status, number in Counter([result.status for result in results if result is not WITHHELD]).items():
             stats.count(name, "out", OUTCOMES[status], number)
         if not force:
             delivered = [item for item, result in zip(items, results, strict=True) if result.status == "ok"]

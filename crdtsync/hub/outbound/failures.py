@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
+from crdtsync.hub.gate.gate import WITHHELD
 from crdtsync.hub.links.edit import Snapshot
 from crdtsync.hub.logs import dead_letters
 from crdtsync.hub.mapping.fields import Fields
@@ -48,7 +49,9 @@ class Failures:
 
     def note(self, work: Work, item: Item, result: Result, attempts: int) -> None:
         """Keep a record's dead letter in step with its last result."""
-        if result.status == "rejected":
+        if result is WITHHELD:
+            self.remove(work, item.write.key)
+        elif result.status == "rejected":
             self._add(work, item, result, attempts)
         elif result.status == "ok" and self.any:
             self.remove(work, item.write.key)

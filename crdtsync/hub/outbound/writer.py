@@ -1,4 +1,4 @@
-"""The write stage: calls the connector with a batch of items, at the flow's rate."""
+"""The write stage: calls the connector with a batch of items, through the gate and at the flow's rate."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Protocol
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.connector_faults import check_results, describe
+from crdtsync.hub.gate.gate import Gate
 from crdtsync.hub.json_null import as_none
 from crdtsync.hub.mapping.shop_ids import CustomerMapper
 from crdtsync.hub.outbound.failures import Failures
@@ -40,7 +41,8 @@ class Writer:
     def __init__(self, flow: Flow, planner: Planner, worker: Worker) -> None:
         self._flow, self._planner, self._worker = flow, planner, worker
         self._may_have_json_null = copies_json_null(worker.pipeline.config, flow)
-        self._mapper = worker.pipeline.routes[flow.name].mapper
+        route = worker.pipeline.routes[flow.name]
+        self._mapper, self._gate = route.mapper, Gate(worker.pipeline, route)
         self._free_at = 0.0  # when the rate limit allows the next write
 
     def write(self, items: list[Item]) -> list[Result]:
@@ -73,7 +75,7 @@ class Writer:
         flow, planner, sendable = self._flow, self._planner, [item for item in items if not item.error]
         started = time.monotonic()
         try:
-            results = iter(self._call(sendable) if sendable else ())
+            results = iter(self._gate.write(self._worker.connector, sendable, self._call) if sendable else ())
         except TransactionRefused:
             raise
         except Exception as error:

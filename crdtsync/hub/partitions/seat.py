@@ -10,11 +10,12 @@ import queue
 import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple, Protocol
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 
 class Request(NamedTuple):
@@ -99,6 +100,15 @@ class JointConnector(Connector):
 
     def can(self, method: str) -> bool:
         return self._own.can(method)
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        return self._own.look_up(flow, writes)
+
+    def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        return self._own.cascaded_rows(flow, writes)
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        return self._own.put_back(flow, contents)
 
     @contextmanager
     def transaction(self) -> Iterator[None]:

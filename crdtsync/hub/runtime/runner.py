@@ -21,6 +21,7 @@ from crdtsync.hub.gate.gatekeeper import Gatekeeper
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
+from crdtsync.hub.kept.restorer import restorers
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.outbound.actions.delivery import ActionDelivery
@@ -282,6 +283,7 @@ class Hub:
             workers.append(Worker(pipeline, f"holds/{role}", job))
         gatekeeper = Gatekeeper(pipeline, role, source, deliveries.values())
         workers += [gatekeeper.worker] if gatekeeper.is_needed else []
+        workers += restorers(pipeline, role)
         verifier = Verifier(pipeline, role, source, deliveries, pipeline.budget)
         workers = with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
         return with_guard(pipeline, role, workers, source.has_read_until)

@@ -1,88 +1,170 @@
-"""Asks a person before many records are deleted or reverted, in one conflict for each flow."""
+"""Asks a person about a source's missing or reverted records, in one conflict for each flow.
+
+The gate's policy decides which missing records may be deleted without that.
+"""
 
 from __future__ import annotations
 
+import time
 from typing import Literal
 
 from crdtsync.hub import state
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.effects import Effect
+from crdtsync.hub.gate import allowances, cascades
+from crdtsync.hub.gate.policy import Cause, Harm, Verdict, judge
 from crdtsync.hub.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.state import State
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import STORE
 
 Answer = Literal["", "follow", "keep"]
+KINDS: tuple[flow_conflicts.Kind, ...] = ("deletions", "restore", "gap")
 EXAMPLES_MAX = 5
 
 
 class Questions:
-    """For one pass.  An answer holds only for what the person was told: not after a further gap, nor for many more."""
+    """For one pass.  An answer holds only for what the person has seen: not after a further gap, nor for many more."""
 
-    def __init__(self, store: State, side: Side, gap: OpenGap | None, report: Report) -> None:
-        earlier, self._has_changed = report.question, report.has_changed
-        self._store, self._side, self._flow, self._gap, self._earlier = store, side, side.flow, gap, earlier
+    def __init__(self, pipeline: Pipeline, side: Side, gap: OpenGap | None, report: Report) -> None:
+        store, earlier, self._has_changed = pipeline.state, report.question, report.has_changed
+        self._pipeline, self._store, self._side, self._flow = pipeline, store, side, side.flow
+        self._gap, self._earlier = gap, earlier
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
         self.is_restore = "restored" in self._kinds
         self.is_cascade = self._kinds == ["cascaded"]  # the database has deleted the rows, as it was told to
+        self._cause = self._cause_of(gap)
         self.answer: Answer = ""
         if earlier is not None and earlier.gap == self._gap_id:
             winner = flow_conflicts.winner_of(store, earlier.conflict)
             self.answer = "" if not winner else "follow" if winner == self._flow.system else "keep"
-        self._reverted, self._vanished = 0, 0
-        self._examples: list[str] = []
+        if earlier is not None and flow_conflicts.is_for_always(store, earlier.conflict):
+            allowances.allow(store, self._flow, side.route.fingerprint, earlier.cause)
+        self._reverted = Effect(STORE, self._flow.entity, "change")
+        self._vanished = Effect(STORE, self._flow.entity, "delete")
+        self._outside = 0  # of the vanished ones, those that have only left the flow's filter
+        self._cascades: list[Effect] = []
+        self._uncounted: list[str] = []  # the keys whose cascades matter only to a new conflict
+        self._verdict = Verdict()
+
+    def _cause_of(self, gap: OpenGap | None) -> Cause:
+        if "held" in self._kinds or self.is_cascade:
+            return "event"
+        if self._has_changed:
+            return "changed file"
+        return "reload" if gap is not None and gap.is_reload else "repair"
 
     def hold_reverted(self, keys: list[str]) -> None:
-        self._reverted += len(keys)
-        self._examples = [*self._examples, *keys[:EXAMPLES_MAX]][:EXAMPLES_MAX]
+        for key in keys:
+            self._reverted.add(key)
 
-    def about_vanished(self, keys: list[str], *, is_proven: bool) -> Answer:
-        """What to do about the records that a system no longer has.  Without an answer, they are held."""
-        flow, earlier = self._flow, self._earlier
+    def about_missing(self, vanished: list[str], outside: list[str], table_rows: int, doubt: str) -> Answer:
+        """What to do about the records that a system no longer has, or whose rows have left the flow's filter.
+
+        Without an answer, they are held.  `doubt` is why the listing may not prove that.  Raises Unavailable.
+        """
+        flow, earlier, keys = self._flow, self._earlier, [*vanished, *outside]
         if self.answer and earlier is not None and len(keys) <= earlier.records + flow.deletes_max:
             return self.answer
-        is_many = (len(keys) > flow.deletes_max and not self.is_cascade) or "held" in self._kinds
-        needs_a_person = is_many or not is_proven or self._has_changed or earlier is not None
-        if not self.is_restore and not (flow.deletes and needs_a_person):
+        if not (flow.deletes or self.is_restore) or (self.is_cascade and not doubt and earlier is None):
             return "follow"
-        self._vanished = len(keys)
-        self._examples = [*self._examples, *keys[:EXAMPLES_MAX]][:EXAMPLES_MAX]
+        doubt = doubt or self._doubt()
+        reached = [] if doubt else self._count_cascades(keys)
+        harm = Harm(self._cause, table_rows, len(keys), sum(each.rows for each in reached), doubt=doubt)
+        verdict = judge(flow, harm, allowances.allowed(self._store, flow, self._side.route.fingerprint))
+        if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited(len(keys))):
+            return "follow"
+        self._verdict, self._cascades, self._outside = verdict, reached, len(outside)
+        self._uncounted = keys if doubt else []
+        for key in keys:
+            self._vanished.add(key)
         return ""
+
+    def _count_cascades(self, keys: list[str]) -> list[Effect]:
+        pipeline = self._pipeline
+        return cascades.in_other_systems(pipeline.config, self._store, pipeline.routes.values(), self._side.route, keys)
+
+    def _doubt(self) -> str:
+        """What speaks against the deletions, whatever their number."""
+        if self.is_restore:
+            return "The system was restored."
+        if "held" in self._kinds:
+            return "They exceed the flow's limit for reported deletions."
+        if self._has_changed:
+            return "The flow has changed since its last verification."
+        if self._earlier is not None and self._cause != "reload":
+            return "An earlier question about missing records has no answer that covers them."
+        return ""
+
+    def _has_waited(self, missing: int) -> bool:
+        """Whether no row has come back, and no gap has followed, for as long as a reload may pause."""
+        earlier = self._earlier
+        if not self._flow.reload_wait:
+            return True
+        is_same = earlier is not None and (earlier.records, earlier.gap) == (missing, self._gap_id)
+        return earlier is not None and is_same and 0 < earlier.passes_at <= time.time()
 
     def ask(self) -> Question | None:
         """At the end of the pass, bring the flow's conflict up to date.  Returns what waits for a person now."""
-        held, earlier = self._reverted + self._vanished, self._earlier
+        held, earlier = self._reverted.rows + self._vanished.rows, self._earlier
         if held and earlier is not None and self._still_covers(earlier, held):
-            return Question(earlier.conflict, earlier.records, self._gap_id)
-        for row in flow_conflicts.open_conflicts_of(self._store, self._flow.name, "deletions", "restore", "gap"):
+            return Question(earlier.conflict, earlier.records, self._gap_id, earlier.cause, earlier.passes_at)
+        for row in flow_conflicts.open_conflicts_of(self._store, self._flow.name, *KINDS):
             reason = "A new conflict replaces it." if held else f"{self._flow.system} agrees with the hub again."
             flow_conflicts.lapse(self._store, row["id"], reason)
-        return Question(self._open(), held, self._gap_id) if held else None
+        if not held:
+            return None
+        passes_at = time.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
+        return Question(self._open(passes_at), held, self._gap_id, self._cause, passes_at)
 
     def _still_covers(self, earlier: Question, held: int) -> bool:
         row = self._store.rows.get(state.OPEN_CONFLICTS + earlier.conflict)
         if row is None:  # an answer that came during this pass is for the next one
             is_answered = bool(flow_conflicts.winner_of(self._store, earlier.conflict))
             return is_answered and not self.answer and earlier.gap == self._gap_id
+        if (is_delayed := self._verdict.action == "delay") or earlier.passes_at:  # its wait begins again
+            return is_delayed == bool(earlier.passes_at) and (held, self._gap_id) == (earlier.records, earlier.gap)
         return held <= earlier.records + self._flow.deletes_max and (row["kind"] == "restore") == self.is_restore
 
-    def _open(self) -> str:
-        flow, system = self._flow, self._flow.system
-        cause, examples = f"{self._gap.reason} " if self._gap else "", ", ".join(self._examples)
+    def _open(self, passes_at: float) -> str:
+        flow, system, why = self._flow, self._flow.system, self._verdict.reason
+        try:
+            self._cascades += self._count_cascades(self._uncounted) if self._uncounted else []
+        except Unavailable:
+            why += " Foreign keys may delete further rows in a system that cannot be reached now."
+        effects = [each for each in (self._reverted, self._vanished, *self._cascades) if each.rows]
+        examples = ", ".join([*self._reverted.examples, *self._vanished.examples][:EXAMPLES_MAX])
+        cause = f"{self._gap.reason} " if self._gap else ""
         rest = f"write them to {system}" if self._side.writer else f"leave {system}, which is only read, as it is"
         if self.is_restore:
-            found = f"Records that differ there: {self._reverted:,}. Records that are gone: {self._vanished:,}."
-            return flow_conflicts.open_conflict(
-                self._store,
-                flow,
-                "restore",
-                f"{cause}{found} Among their keys: {examples}.",
-                follow=f"Follow {system}: revert and delete these records everywhere.",
-                keep=f"Keep the records as the hub has them, and {rest}.",
+            found = (
+                f"Records that differ there: {self._reverted.rows:,}. Records that are gone: {self._vanished.rows:,}."
             )
+            follow = f"Follow {system}: revert and delete these records everywhere."
+            keep = f"Keep the records as the hub has them, and {rest}."
+            reason = f"{cause}{found} Among their keys: {examples}."
+            return flow_conflicts.open_conflict(
+                self._store, flow, "restore", reason, follow=follow, keep=keep, why=why, effects=effects
+            )
+        if passes_at:
+            why += f" Without an answer, the records are deleted at {instant(passes_at)}, unless more rows come back."
         return flow_conflicts.open_conflict(
             self._store,
             flow,
             "deletions",
-            f"{cause}Records that are gone from {system}: {self._vanished:,}. Among their keys: {examples}.",
+            f"{cause}{self._missing()} Among their keys: {examples}.",
             follow=f"Follow {system}: delete these records everywhere.",
             keep=f"Keep the records, and {rest}.",
+            always=allowances.offer(flow, self._cause),
+            why=why,
+            effects=effects,
         )
+
+    def _missing(self) -> str:
+        gone = self._vanished.rows - self._outside
+        sentences = [f"Records that are gone from {self._flow.system}: {gone:,}."] if gone else []
+        if self._outside:
+            sentences.append(f"Records whose rows the flow no longer selects: {self._outside:,}.")
+        return " ".join(sentences)

@@ -32,10 +32,11 @@ class _Suspects(NamedTuple):
 class SourcePass(Pass):
     def __init__(self, job: Job) -> None:
         super().__init__(job)
-        self._questions = Questions(job.pipeline.state, job.side, job.gap, job.report)
+        self._questions = Questions(job.pipeline, job.side, job.gap, job.report)
         self._missed: list[Mismatch] = []
         self._outside: dict[str, Mismatch] = {}  # by key, a row that has left the flow's filter
         self._outside_rows = Counter[str]()
+        self._left_filter: list[Mismatch] = []  # of those, the ones whose records have no other row
 
     def run(self) -> Question | None:
         if self._job.gap is not None:
@@ -110,7 +111,8 @@ class SourcePass(Pass):
         def rows_inside(key: str) -> int:
             return 1 + repeats[key] - self._outside_rows[key]
 
-        missed = self._within_limit([each for key, each in self._outside.items() if rows_inside(key) < 1])
+        left_filter = [each for key, each in self._outside.items() if rows_inside(key) < 1]
+        missed, self._left_filter = (left_filter, []) if self._questions.is_restore else ([], left_filter)
         ambiguous = set()
         for each in self._missed:
             if rows_inside(each.key) <= 1 or each.link.outside is not None:
@@ -120,15 +122,6 @@ class SourcePass(Pass):
         for key in sorted(ambiguous):
             self.tally.add_drift(1, f"{self._flow.entity}:{key} has several rows. Make the flow's `key` unique.")
         self._take(missed)
-
-    def _within_limit(self, left_filter: list[Mismatch]) -> list[Mismatch]:
-        """Targets delete these records.  If they are many, or the filter is new, it may be the filter that is wrong."""
-        flow, is_many = self._flow, len(left_filter) > self._flow.deletes_max
-        if not left_filter or self._questions.is_restore or not (is_many or self._job.report.has_changed):
-            return left_filter
-        advice = "If that is right, `crdtsync hub reconcile FILE --fix` removes such records from the targets."
-        self.tally.add_drift(len(left_filter), f"{flow.entity}:{left_filter[0].key} has left the filter. {advice}")
-        return []
 
     def _take(self, missed: list[Mismatch]) -> None:
         """Merge the rows as edits, unless a restore has reverted them."""
@@ -183,28 +176,33 @@ class SourcePass(Pass):
             for each in self._comparison.expected(some)
             if each.link.exists and each.link.synced < before
         }
-        if vanished:
-            self._judge_vanished(vanished)
+        if vanished or self._left_filter:
+            self._judge_missing(vanished)
 
-    def _judge_vanished(self, vanished: dict[str, Vanished]) -> None:
+    def _judge_missing(self, vanished: dict[str, Vanished]) -> None:
+        """With the rows that have left the filter, whose records the targets lose too."""
         comparison, tally, flow = self._comparison, self.tally, self._flow
-        is_plausible = comparison.read > 0 or self._questions.is_cascade
-        is_proven = is_plausible and not comparison.may_be_keyless() and self._job.connector.proves_absence(flow)
-        answer = self._questions.about_vanished(list(vanished), is_proven=is_proven)
+        outside, doubt = [each.key for each in self._left_filter], comparison.doubt_about_absence() if vanished else ""
+        if self._questions.is_cascade and not comparison.read:
+            doubt = ""
+        answer = self._questions.about_missing(list(vanished), outside, comparison.read + len(vanished), doubt)
         if answer == "keep":
+            self.repairs.overrule(self._left_filter)
             for keys in chunks(vanished, KEYS_AT_ONCE):
                 self.repairs.overrule(comparison.expected(keys))
             return
         tally.records += len(vanished)
         if not answer:
-            tally.different += len(vanished)
-        elif not (flow.repair or self._questions.answer):
+            tally.different += len(vanished) + len(outside)
+            return
+        self._take(self._left_filter)
+        if vanished and not (flow.repair or self._questions.answer):
             tally.add_drift(len(vanished), f"{flow.entity}:{next(iter(vanished))} is missing.")
-        else:
-            for events in comparison.deletions(vanished):
-                self._timing.catch_up(time.time())  # a gap that this shows ends the pass
-                self.repairs.take(events)
-                tally.add_repaired(sum(event.deleted for event in events))
+            return
+        for events in comparison.deletions(vanished):
+            self._timing.catch_up(time.time())  # a gap that this shows ends the pass
+            self.repairs.take(events)
+            tally.add_repaired(sum(event.deleted for event in events))
 
 
 def _has_link(mismatch: Mismatch) -> bool:

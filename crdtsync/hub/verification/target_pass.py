@@ -1,9 +1,12 @@
-"""A pass over a system that the hub only writes to.  Whatever differs there is written again."""
+"""A pass over a system that the hub only writes to.  Whatever differs in the hub's own rows there is written again."""
 
 from __future__ import annotations
 
+from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
+
+DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together
 
 
 class TargetPass(Pass):
@@ -11,20 +14,47 @@ class TargetPass(Pass):
         super().__init__(job)
         others = [flow for flow in job.connector.flows if flow.outbound and flow.name != self._flow.name]
         self._is_shared = any(flow.resource == self._flow.resource != "" for flow in others)
+        self._claims = Claims(job.pipeline.state, self._flow)
 
     def run(self) -> None:
+        extras: list[tuple[Mismatch, float]] = []
         for page, mismatches, delivered_until in self._listed():
-            ours = [each for each in mismatches if not self._is_foreign(each)]
-            self.tally.foreign += len(page.keyless) + len(mismatches) - len(ours)
-            self._repair(ours, delivered_until)
+            self.tally.foreign += len(page.keyless)
+            ours = self._own(mismatches)
+            self._repair([each for each in ours if not _is_extra(each)], delivered_until)
+            extras += [(each, delivered_until) for each in ours if _is_extra(each)]
+            if len(extras) > DELETIONS_MAX:
+                self._delete(extras)
+        self._delete(extras)
         self.tally.records -= self.tally.foreign
         if not self._job.connector.records_expire(self._flow):
             for mismatches in self._comparison.absent():
                 self._repair(mismatches, self._delivered_at_start)
 
-    def _is_foreign(self, mismatch: Mismatch) -> bool:
-        """Whether the row is not the flow's: the hub has never had the record, or another flow may have written it."""
-        return mismatch.differences[0].kind == "extra" and (self._is_shared or not mismatch.merged.version)
+    def _own(self, mismatches: list[Mismatch]) -> list[Mismatch]:
+        """Count the others.  The hub has never had their records, another flow may have written them, or they wait."""
+        claims = self._claims.of([each.key for each in mismatches]) if mismatches and self._claims.any else {}
+        own, strangers = [], []
+        for each in mismatches:
+            status = claims[each.key].status if each.key in claims else ""
+            if status == "held":
+                self.tally.different += 1
+            elif status == "spared" or (_is_extra(each) and (status == "foreign" or self._is_shared)):
+                self.tally.foreign += 1
+            elif _is_extra(each) and not each.merged.version:
+                strangers.append(each.key)
+            else:
+                own.append(each)
+        self.tally.foreign += len(strangers)
+        if strangers and self._flow.name in self._job.source.surveyed:
+            self._claims.note_foreign(strangers)
+        return own
+
+    def _delete(self, extras: list[tuple[Mismatch, float]]) -> None:
+        """It empties the list."""
+        for delivered_until in {until for _, until in extras}:
+            self._repair([each for each, until in extras if until == delivered_until], delivered_until)
+        extras.clear()
 
     def _obstacle(self, mismatch: Mismatch) -> str:
         kind = mismatch.differences[0].kind
@@ -51,3 +81,7 @@ class TargetPass(Pass):
                 uncertain.append(each)
         self.repairs.deliver([each for each in uncertain if self._may_repair(each)])
         self._deliver_again(certain)
+
+
+def _is_extra(mismatch: Mismatch) -> bool:
+    return mismatch.differences[0].kind == "extra"

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from crdtsync import errors
 from crdtsync.hub import state
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.logs import queues, verifications
+from crdtsync.hub.logs import heartbeats, queues, verifications
 from crdtsync.hub.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import actions
@@ -48,9 +49,10 @@ class Verifier:
     ) -> None:
         self._pipeline, self._store, self._source, self._budget = pipeline, pipeline.state, source, budget
         routes = [route for route in pipeline.routes.values() if route.flow.system == system]
-        is_cheap = connector_class(pipeline.config.systems[system].type).scans_cheaply
+        kind = connector_class(pipeline.config.systems[system].type)
+        self._keeps_only_copies, self._started, self._reached = kind.keeps_only_copies, time.time(), set[str]()
         self._schedules = [
-            self._schedule_for(side, deliveries, EVERY_IF_CHEAP if is_cheap else EVERY_OTHERWISE)
+            self._schedule_for(side, deliveries, EVERY_IF_CHEAP if kind.scans_cheaply else EVERY_OTHERWISE)
             for side in sides_of(routes)
             if side.flow.name in source.verified
         ]
@@ -76,6 +78,11 @@ class Verifier:
         if not every and (report.error or report.drift):  # no pass would ever clear them
             verifications.store_report(self._store, flow.name, report := replace(report, error="", drift=0))
         side.adapted.update(report.adapted)
+        if report.has_changed and report.finished is None and flow.inbound and (flow.where or flow.transform):
+            with self._pipeline.lock:  # until a pass, no row that leaves the filter is withdrawn
+                verifications.note_gap(
+                    self._store, flow.name, "lost", "The flow has changed, and may select other rows."
+                )
         return Schedule(side, report, every, deliveries[side.writer.flow.name] if side.writer else None)
 
     # -- which flow is next
@@ -107,7 +114,8 @@ class Verifier:
         if gap is not None and (question is None or question.gap != gap.id):
             return self._has_calmed_down(schedule, gap)
         is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
-        return is_answered or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED
+        has_waited = question is not None and 0 < question.passes_at <= time.time()
+        return is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED
 
     def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
         """What is missing in the middle of a reload, or of a burst of deletions, is not what will be missing."""
@@ -126,8 +134,19 @@ class Verifier:
             return True
         if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
             return True  # the deliveries wait for this pass
+        if not flow.inbound and not self._may_repair_target(flow):
+            return False
         has_first_copy = flow.inbound or delivery.delivered_until > 0
         return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
+
+    def _may_repair_target(self, flow: Flow) -> bool:
+        """The hub's own state may be an old copy, which shows when it reaches its sources.  A cache loses nothing."""
+        if why_writes_wait(self._pipeline, flow):
+            return False
+        sources = {each.system for each in self._pipeline.config.flows if each.inbound and each.entity == flow.entity}
+        if not (self._keeps_only_copies or sources <= self._reached):
+            self._reached |= heartbeats.reached_systems(self._store, since=self._started)
+        return self._keeps_only_copies or sources <= self._reached
 
     def _is_running(self, schedule: Schedule) -> bool:
         if any(self._pipeline.paused(route.flow) for route in schedule.side.routes):
@@ -141,9 +160,10 @@ class Verifier:
         if time.monotonic() < self._epochs_due:
             return
         for schedule in self._schedules:
-            if not schedule.flow.inbound and self._is_running(schedule) and self.worker.connector.can("data_epoch"):
+            if not schedule.flow.inbound and self._is_running(schedule):
                 try:
-                    self._note_epoch(schedule, self.worker.connector.data_epoch(schedule.flow))
+                    if self.worker.connector.can("data_epoch"):
+                        self._note_epoch(schedule, self.worker.connector.data_epoch(schedule.flow))
                 except NotImplementedError:
                     continue
                 except errors.Closed:
@@ -209,7 +229,7 @@ class Verifier:
             log.warning("%s: verification repairs records that differed: %d", flow.name, tally.repaired)
         report = replace(
             before,
-            has_changed=before.has_changed and tally.drift > 0,
+            has_changed=before.has_changed and (tally.drift > 0 or question is not None),
             finished=time.time(),
             records=tally.records,
             different=tally.different,
@@ -234,6 +254,8 @@ class Verifier:
             if gap is not None and verifications.open_gap(self._store, flow.name) == gap:
                 self._store.rows.delete(state.GAPS + flow.name)
                 self._source.gaps.stop_watching(flow)
+        if gap is not None and "held" in gap.kinds:
+            self._source.gaps.release_brake(flow)
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:
         if self.worker.stopping:
@@ -241,7 +263,8 @@ class Verifier:
         if message != schedule.report.error:
             log.warning("%s cannot be verified: %s", schedule.flow.name, message)
         self._store_report(schedule, replace(schedule.report, error=message, request=schedule.request))
-        schedule.after_failure(RETRY_SECONDS_MAX if self.worker.connector.scans_cheaply else EVERY_OTHERWISE)
+        is_cheap = connector_class(self._pipeline.config.systems[schedule.flow.system].type).scans_cheaply
+        schedule.after_failure(RETRY_SECONDS_MAX if is_cheap else EVERY_OTHERWISE)
 
     def _do_without(self, schedule: Schedule, gap: OpenGap | None, reason: str) -> None:
         """The connector cannot list this flow's records after all.  A target that has lost data gets all of them."""

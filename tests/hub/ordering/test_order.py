@@ -9,7 +9,8 @@ import pytest
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.outbound.ordered import first_copy, retries, writers
+from crdtsync.hub.outbound import first_copy
+from crdtsync.hub.outbound.ordered import retries, writers
 from tests.hub.helpers import until
 from tests.hub.ordering.support import ORDERS, await_equal, hub_file, letters, series
 

@@ -214,10 +214,11 @@ class Decoder:
         self._cascades.forget(touched)
         kind: Literal["emptied", "lost"] = "emptied" if migration.verb in ("DROP", "TRUNCATE") else "lost"
         what = PAST_TENSES.get(migration.verb, "altered")
+        is_replaced = migration.verb in ("CREATE", "RENAME")
         outboxes = {flow.resource for flow in self._watch.schema.flows if flow.options.mode == "outbox"}
         for resource, name in self._watch.names.items():
             if name in touched and resource not in outboxes:
-                self._note(Gap(f"The table {resource} was {what}.", kind, resource))
+                self._note(Gap(f"The table {resource} was {what}.", kind, resource, is_replaced=is_replaced))
 
     # -- rows
 

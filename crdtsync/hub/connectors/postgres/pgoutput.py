@@ -286,7 +286,7 @@ class Decoder:
         for (oid,) in struct.iter_unpack(">I", message[6:]):
             if (layout := self._layouts.get(oid)) and not layout.source.outbox:
                 resource = layout.source.resource
-                self.gaps.append(Gap(f"The table {resource} was truncated.", "emptied", resource))
+                self.gaps.append(Gap(f"The table {resource} was truncated.", "emptied", resource, self._transaction.id))
 
 
 def reference_read_page(

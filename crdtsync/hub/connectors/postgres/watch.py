@@ -67,12 +67,16 @@ class Watch:
 
     def _note_blocked(self) -> list[Gap]:
         before = self._position.blocked
-        self._position.blocked = {name: before.get(name, "lost") for name in self.blocked}
-        return [
-            Gap(f"The flow {flow.name} could not be read for a while.", before[flow.name], flow.resource)
-            for flow in self._publication.flows
-            if flow.name in before and flow.name not in self.blocked
-        ]
+        self._position.blocked, gaps = {}, []
+        for flow in self._publication.flows:
+            if flow.name in self.blocked:
+                kind = before.get(flow.name) or ("lost" if self._db.oid_of(flow.resource) else "emptied")
+                self._position.blocked[flow.name] = kind
+            elif flow.name in before:
+                reason = f"The flow {flow.name} could not be read for a while."
+                is_replaced = before[flow.name] == "emptied"  # it was missing
+                gaps.append(Gap(reason, "lost" if is_replaced else before[flow.name], flow.resource, "", is_replaced))
+        return gaps
 
     def _note_tables(self, memberships: dict[str, int | None]) -> list[Gap]:
         position, gaps = self._position, []
@@ -82,7 +86,8 @@ class Watch:
             resource = source.resource
             if position.tables.get(resource, memberships[resource]) != memberships[resource]:
                 reason = f"The table {resource} was replaced, or was out of the publication for a while."
-                gaps.append(Gap(reason, resource=resource))
+                is_replaced = resource in earlier and earlier[resource].oid != source.table.oid
+                gaps.append(Gap(reason, resource=resource, is_replaced=is_replaced))
             elif resource in earlier and not source.outbox:  # only the inserts of an outbox count
                 shape, entry = earlier[resource], entries[resource]
                 gap = shapes.migration(self._db, source, shape, entry, streams_truncate=streams_truncate)

@@ -6,6 +6,7 @@ from itertools import chain
 
 from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.outbound.actions.planner import ActionPlanner, Unfinished
@@ -27,17 +28,17 @@ class ActionDelivery(Delivery):
     def _is_held(self) -> bool:
         """After a gap in a source's log, a shipment may lack lines, or a restore may have brought it back."""
         store = self._pipeline.state
-        return any(
+        return bool(why_writes_wait(self._pipeline, self._flow)) or any(
             not is_backfilled(store, source) or verifications.open_gap(store, source.flow.name) is not None
             for source in self._sources
         )
 
     def _follow(self, backlog: Backlog, requests: queues.Reader) -> None:
         store, lines, start = self._pipeline.state, self._actions.lines, self._actions.start
-        if start.prepared != self._route.fingerprint:
+        if start.prepared != self.route.fingerprint:
             for _ in chain(lines.index_existing() if lines else (), self._actions.set_old_aside()):
                 self._go_on()
-            start.prepared = self._route.fingerprint
+            start.prepared = self.route.fingerprint
             store.rows.put(state.ACTIONS + self._flow.name, start)
         super()._follow(backlog, requests)
 

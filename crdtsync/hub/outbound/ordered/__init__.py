@@ -11,7 +11,6 @@
 | `window`      | the next whole transactions in the change log                                |
 | `rewinding`   | the records as they were at the end of a window                              |
 | `tables`      | foreign keys and unique keys, and the order that follows from them           |
-| `first_copy`  | holds a table's first copy until its parents have had theirs                 |
 | `documents`   | the lines that have to go with an order                                      |
 | `transaction` | writes a set of records, and repeats what another write has cured            |
 | `cascades`    | holds back a deletion whose cascade would reach rows that are to stay        |

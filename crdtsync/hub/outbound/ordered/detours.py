@@ -58,6 +58,7 @@ def detour(item: Item, columns: dict[str, Any]) -> Item:
     write = item.write
     changed = columns if write.deleted else write.changed | columns
     first = dataclasses.replace(write, data=write.data | columns, changed=changed, deleted=False, erase=False)
+    first.only_new &= item.intent is not None  # the gate would take a one-way flow's own row for another's
     return Item(first, item.values)
 
 

@@ -13,13 +13,12 @@ from crdtsync.hub import state
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.outbound.delivery import LINGER, Interrupted
-from crdtsync.hub.outbound.ordered import first_copy
 from crdtsync.hub.outbound.ordered.documents import WholeDocuments
 from crdtsync.hub.outbound.ordered.finder import Dues, Finder
 from crdtsync.hub.outbound.ordered.member import Due, Member
 from crdtsync.hub.outbound.ordered.pieces import Piece, pieces_of
 from crdtsync.hub.outbound.ordered.retries import Retries
-from crdtsync.hub.outbound.ordered.tables import Tables
+from crdtsync.hub.outbound.ordered.tables import Tables, first_copy_awaited_by
 from crdtsync.hub.outbound.ordered.transaction import Part, Transaction
 from crdtsync.hub.partitions.seat import JointConnector, Round, Seat
 from crdtsync.hub.pipeline import Pipeline
@@ -117,8 +116,11 @@ class Group:
     def _choose(self, candidates: Sequence[Member]) -> None:
         # One read, so that flows which are paused together do not part.
         pauses = self._pipeline.state.rows.packed(state.PAUSED, [member.flow.name for member in candidates])
-        held = self._held(candidates)
         paused = {member for member, pause in zip(candidates, pauses, strict=True) if pause is not None}
+        for member in candidates:
+            if member not in paused:
+                member.survey()
+        held = self._held(candidates)
         resting = held | paused
         self.active = [member for member in candidates if member not in resting]
         held |= self._waiting_for_parents(resting)
@@ -150,7 +152,7 @@ class Group:
         for member in self.active if uncopied else ():
             flow = member.flow.name
             others = {name for name, other in uncopied.items() if not self._is_part_of(member, other)}
-            if flow in uncopied and (awaited := first_copy.awaited_by(flow, self._read_tables(), others, ready)):
+            if flow in uncopied and (awaited := first_copy_awaited_by(flow, self._read_tables(), others, ready)):
                 self._awaited[member] = awaited
                 if member not in before:
                     log.info("%s waits for the first copy of %s, whose table it refers to", flow, awaited)
@@ -218,7 +220,7 @@ class Group:
 
     def _transaction(self, dues: Dues, attempts: Mapping[str, Counter[str]] | None = None) -> Transaction:
         counted = attempts or defaultdict(Counter)
-        parts = [Part(member, due.rewinder, counted[member.flow.name]) for member, due in dues.items()]
+        parts = [Part(each, due.rewinder, counted[each.flow.name], each.created(due)) for each, due in dues.items()]
         return Transaction(self._read_tables(), parts, self._system, self._documents)
 
     def _begin(self, dues: Dues, piece: Piece) -> Transaction:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -21,7 +21,6 @@ from crdtsync.hub.outbound.actions.starts import is_backfilled, sources_about
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.delivery import MOVING_SECONDS, Delivery
 from crdtsync.hub.outbound.one_way import OneWay, RowSource
-from crdtsync.hub.outbound.ordered.first_copy import FirstCopy
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.window import Share
 from crdtsync.hub.pages import Invalid, Item
@@ -59,9 +58,8 @@ class Member(Delivery):
     def __init__(self, pipeline: Pipeline, route: Route, source: Source, job: Callable[[Member], None]) -> None:
         """`job` is what the flow's own thread does."""
         super().__init__(pipeline, route, source)
-        self.route, self.flow, self.size, self.failures = route, route.flow, self._size, self._planner.failures
+        self.flow, self.size, self.failures = route.flow, self._size, self._planner.failures
         self.failures.keep_trying()
-        self.first_copy = FirstCopy(pipeline, route)
         self.is_apart = False
         self.is_waiting = False
         self.was_left_out = False  # since it has last delivered all that was due: it was paused, or set apart
@@ -84,6 +82,11 @@ class Member(Delivery):
             self.worker.state = "waiting"
         elif self.worker.state == "waiting":
             self.worker.state = "retrying" if self.worker.failures else "running"
+
+    def survey(self) -> None:
+        """Go on noting the rows that the table has, if it is new to the hub."""
+        with self._blamed():
+            self._survey()
 
     def may_write(self) -> bool:
         store = self._pipeline.state
@@ -142,6 +145,10 @@ class Member(Delivery):
                 break
         due.keys = list(keys)
 
+    def created(self, due: Due) -> Set[str]:
+        """The keys under which the target should have no row yet.  A flow that deletes nothing leaves old ones."""
+        return due.share.created if due.share and self.flow.creates and self.flow.deletes else frozenset()
+
     def advance(self, cursor: Cursor) -> None:
         """Call it for all flows in one batch of the store."""
         self.cursor, cursor.committed = cursor, time.time()
@@ -162,7 +169,7 @@ class Member(Delivery):
             self.delivered_until, self.was_left_out = asked, False
         elif due.share is not None and due.share.pages and not self._moving:
             self.delivered_until = max(self.delivered_until, min(due.share.pages[-1].committed, asked))
-        self.first_copy.note(self.delivered_until)
+        self._note_first_copy()
 
     @property
     def is_busy(self) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from crdtsync.hub import compiled, state
+from crdtsync.hub.identity.restores import is_before_recovery
 from crdtsync.hub.links.edit import UNKNOWN
 from crdtsync.hub.logs.change_log import Change, ChangedRecord
 from crdtsync.hub.outbound.ordered.window import Share, unread_pages
@@ -63,7 +64,8 @@ class Rewinder:
             return loaded[1]
         rows = self._rows.packed(self._prefix, keys)
         earlier = self._earlier_states(self._maybe_changed(keys, rows))
-        if not earlier:
+        pages = self._share.pages
+        if not earlier or (pages and is_before_recovery(self._rows, pages[0].stamp.step)):
             return rows
         last = self._last_changes(earlier)
         return [
@@ -79,7 +81,7 @@ class Rewinder:
     def _maybe_changed(self, keys: Sequence[str], rows: Rows) -> set[str]:
         versions = self._share.versions
         if compiled.AVAILABLE:
-            changes = [ChangedRecord(key, versions.get(key, 0)) for key in keys]
+            changes = [ChangedRecord(key, versions.get(key, 0), "update") for key in keys]
             unchanged = compiled.native.unchanged_since(changes, rows, read_version)
             return set() if len(unchanged) == len(keys) else set(keys).difference(unchanged)
         return {key for key, row in zip(keys, rows, strict=True) if read_version(row) > versions.get(key, 0)}

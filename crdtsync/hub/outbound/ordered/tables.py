@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -156,3 +156,14 @@ def _describe(
         nullable = tuple(name for name in columns if name in table.nullable)
         table.references.append(Reference(columns, parent, referenced, nullable, columns in cascading))
     return table
+
+
+def first_copy_awaited_by(flow: str, tables: Tables, uncopied: Container[str], ready: Container[str]) -> str:
+    """The flow that this one's first copy waits for, if any.
+
+    The tables of a cycle begin together, once all are `ready`: their sources are read, and they may be written.
+    """
+    for ancestor in sorted(tables[flow].ancestors):
+        if ancestor in uncopied and not (flow in tables[ancestor].ancestors and ancestor in ready):
+            return ancestor
+    return ""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass, field
 
@@ -46,6 +46,7 @@ class Part:
     member: Member
     rewinder: Rewinder | None
     attempts: Counter[str]
+    created: Set[str] = frozenset()  # the keys of new records, for which a one-way target should have no row
     keys: set[str] = field(default_factory=set)  # that were planned, with or without an item
     repeated: set[str] = field(default_factory=set)  # of those, the ones that stand for no new change
     items: list[Item] = field(default_factory=list)
@@ -95,6 +96,9 @@ class Transaction:
         if part.keys:
             keys = [key for key in keys if key not in part.keys]
         items = part.member.plan_more(keys, rows, part.items, force=force) if keys else []
+        if part.created:
+            for item in items:
+                item.write.only_new = item.write.key in part.created
         part.keys.update(keys)
         part.items += items
         return items

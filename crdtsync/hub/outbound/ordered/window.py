@@ -54,6 +54,7 @@ class Share:
     cursor: Cursor  # after it
     ends: Ends
     versions: dict[str, int] = field(default_factory=dict)  # by key, of each record's last change
+    created: set[str] = field(default_factory=set)  # the keys of the records that these changes have created
     pages: list[LogPage] = field(default_factory=list)
 
     @property
@@ -63,7 +64,9 @@ class Share:
 
     def take(self, unread: UnreadPage) -> None:
         page, end = unread.page, unread.position.page + unread.page.count
-        self.versions.update({change.key: change.version for change in page.changed_records()[unread.start :]})
+        changes, known = page.changed_records()[unread.start :], self.versions
+        self.created.update([each.key for each in changes if each.kind == "create" and each.key not in known])
+        known.update({change.key: change.version for change in changes})
         self.cursor.positions[unread.segment] = Position(end, end)
         self.pages.append(page)
 

@@ -1,12 +1,11 @@
-"""Whether a flow has had its first copy.  Until then, the flows that refer to its table do not begin theirs.
+"""Whether a flow, as it is now, has had its first copy.
 
-A flow that waits only leaves its position where it is, so any number of records can wait.
+Until then, what its gate has withheld is not judged, and the flows that refer to its table do not begin theirs.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Container
 from contextlib import closing
 
 from crdtsync.hub import state
@@ -14,7 +13,6 @@ from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.outbound.actions.starts import is_backfilled
 from crdtsync.hub.outbound.backlog import has_position
-from crdtsync.hub.outbound.ordered.tables import Tables
 from crdtsync.hub.pipeline import Pipeline
 
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
@@ -49,14 +47,3 @@ class FirstCopy:
         if not self.is_done and self.is_read() and delivered_until >= self._read_at:
             self._rows.put(COPIED + self._route.flow.name, self._route.fingerprint)
             self.is_done = True
-
-
-def awaited_by(flow: str, tables: Tables, uncopied: Container[str], ready: Container[str]) -> str:
-    """The flow that this one's first copy waits for, if any.
-
-    The tables of a cycle begin together, once all are `ready`: their sources are read, and they may be written.
-    """
-    for ancestor in sorted(tables[flow].ancestors):
-        if ancestor in uncopied and not (flow in tables[ancestor].ancestors and ancestor in ready):
-            return ancestor
-    return ""

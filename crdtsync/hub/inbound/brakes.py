@@ -1,0 +1,105 @@
+"""Counts the deletions that a system reports for one flow, and asks the gate's policy whether they may pass.
+
+A share of the table needs the table's size, and how far a deletion will go that has only begun to arrive.  So in a
+burst the brake counts the hub's records, and the rows that the system has left.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from contextlib import closing, suppress
+from typing import NamedTuple
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Event
+from crdtsync.hub.gate import allowances
+from crdtsync.hub.gate.policy import BRAKE_ROWS_MIN, Harm, judge
+from crdtsync.hub.ids.translator import connect
+from crdtsync.hub.pipeline import Pipeline
+
+WINDOW_SECONDS = 60
+RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
+
+
+class _Page(NamedTuple):
+    time: float
+    deletions: int
+    net: int  # its deletions less its inserts
+    has_passed: bool
+
+
+class _Count(NamedTuple):
+    time: float
+    table_rows: int  # before the burst
+    lost: int  # of those
+    net: int  # all that the brake had seen by then
+
+
+class Brake:
+    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+        flow = self.flow = route.flow
+        self._config, self._store, self._fingerprint = pipeline.config, pipeline.state, route.fingerprint
+        self._partitions = route.share.partitions if route.share else 1
+        readers = [each for each in pipeline.config.flows if each.entity == flow.entity and each.inbound]
+        has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
+        self._rows_are_records = has_all_records and not (flow.where or flow.transform)
+        self.release()
+
+    def release(self) -> None:
+        """Start again, since all deletions so far have been dealt with."""
+        self._pages: deque[_Page] = deque()
+        self._deletions = self._net = self._net_ever = 0  # the first two are of the window
+        self._count: _Count | None = None
+
+    @property
+    def is_counting(self) -> bool:
+        """Whether inserts would make up for recent deletions."""
+        return self._net > 0
+
+    def is_deletion(self, event: Event) -> bool:
+        return event.deleted and not (event.own or event.erase) and self.flow.resource in ("", event.resource)
+
+    def weigh(self, events: list[Event]) -> str:
+        """Why the deletions among the events must not pass, or "".  Raises Unavailable."""
+        own = [event for event in events if self.flow.resource in ("", event.resource) and not event.own]
+        deletions, inserts = sum(map(self.is_deletion, own)), sum(event.type == "insert" for event in own)
+        now, net = time.monotonic(), max(deletions - inserts, -max(self._net, 0))
+        while self._pages and self._pages[0].time < now - WINDOW_SECONDS:
+            old = self._pages.popleft()
+            self._deletions, self._net = self._deletions - old.deletions, self._net - old.net
+        reason = self._judge(deletions, net) if deletions else ""
+        if deletions or net:
+            self._pages.append(_Page(now, deletions, net, not reason))
+            self._deletions, self._net = self._deletions + deletions, self._net + net
+            self._net_ever += net
+        return reason
+
+    def _judge(self, deletions: int, net: int) -> str:
+        flow, reported = self.flow, self._deletions + deletions
+        weighs_share = flow.explicit_deletes_share and self._net + net > BRAKE_ROWS_MIN
+        if not (weighs_share or 0 < flow.explicit_deletes_max < reported):
+            self._count = None
+            return ""
+        allowed = allowances.allowed(self._store, flow, self._fingerprint)
+        table_rows, lost = self._loss(net) if weighs_share and "event" not in allowed else (0, 0)
+        return judge(flow, Harm("event", table_rows, lost, reported=reported), allowed).reason
+
+    def _loss(self, net: int) -> tuple[int, int]:
+        """(the rows that the table had, how many fewer it has now)"""
+        count, seen, now = self._count, self._net_ever + net, time.monotonic()
+        if count is None or now > count.time + WINDOW_SECONDS:
+            passed = sum(page.net for page in self._pages if page.has_passed)
+            table_rows = passed + sum(1 for _ in self._store.bucket.keys(f"{self.flow.entity}:"))
+        else:
+            table_rows, further = count.table_rows, seen - count.net
+            limit = self.flow.explicit_deletes_share * table_rows
+            if count.lost > limit or (further < RECOUNT_SHARE * table_rows and count.lost + further <= limit):
+                return table_rows, count.lost
+            now = count.time
+        lost = self._net + net
+        if self._rows_are_records:
+            with suppress(NotImplementedError), closing(connect(self._config, self.flow.system, self._store)) as system:
+                lost = table_rows - system.count(self.flow, table_rows * self._partitions) // self._partitions
+        self._count = _Count(now, table_rows, lost, seen)
+        return table_rows, lost
