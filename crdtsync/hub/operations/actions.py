@@ -13,7 +13,7 @@ from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partitions_with
+from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
 from crdtsync.hub.operations.reading import backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.pages import Invalid
@@ -104,12 +104,18 @@ def deliver_again(store: State, flow: str, keys: list[str]) -> None:
 
 def resolve(
     store: State, id: str, *, by: str, reason: str, value: Any = NO_VALUE, side: str = "",
-    cipher: Cipher | None = None, wait: float = 10,
+    cipher: Cipher | None = None, wait: float = 10, always: bool = False,
 ) -> Row:  # fmt: skip
     """Settle an open conflict with a value, or with the value of one system's side.  Returns the conflict.
 
     It is still open if the hub has not acted within `wait` seconds.  A value for a personal field needs the `cipher`.
+    With `always`, the side also decides later cases, as the conflict's own `always` describes.
     """
+    if (number := views.find_conflict(store, id).get("partition")) is not None:
+        answer: Row = {"by": by, "reason": reason, "side": side, "wait": wait, "always": always}
+        if value is NO_VALUE:
+            return in_partition(store, number, resolve, id, **answer) | {"partition": number}
+        return resolve(partition_state(store, number), id, value=value, cipher=cipher, **answer) | {"partition": number}
     row = views.stored_conflict(store, id)
     if row["status"] != "open":
         raise Rejected(f"Conflict {id} is no longer open: it is {row['status']}.")
@@ -118,7 +124,11 @@ def resolve(
     if flow_conflicts.is_about_flow(row):
         _check_flow_conflict(store, row, side)
     value = _side(row, side) if side else _typed(store, row, value, cipher)
-    queues.put(store, queues.MERGE, {"resolve": id, "value": value, "by": by[:200], "reason": reason[:2000]})
+    request = {"resolve": id, "value": value, "by": by[:200], "reason": reason[:2000]}
+    if always:
+        _check_always(row, side)
+        request["always"] = True
+    queues.put(store, queues.MERGE, request)
     until = state.unique_id()
     store.node.sync()
 
@@ -142,6 +152,13 @@ def _check_flow_conflict(store: State, row: Row, side: str) -> None:
         )
     if store.rows.get(state.FORMAT_KEY, 1) < 2:
         raise Rejected("A hub of an earlier version would misread this decision. Upgrade all hubs first.")
+
+
+def _check_always(row: Row, side: str) -> None:
+    if not row.get("always"):
+        raise Rejected(f"Conflict {row['id']} cannot be answered for later cases too.", hint="Leave out `always`.")
+    if side != (system := row["sides"][0]["system"]):
+        raise Rejected(f"`always` goes only with the side {system}.", hint="Choose that side, or leave out `always`.")
 
 
 def _side(row: Row, system: str) -> Any:
@@ -170,6 +187,8 @@ def _typed(store: State, row: Row, value: Any, cipher: Cipher | None) -> Any:
 
 def value_from_text(store: State, id: str, text: str) -> Any:
     """What a person means by some text as a conflict's value: JSON if the field has no type and no side is text."""
+    if (number := views.find_conflict(store, id).get("partition")) is not None:
+        store = partition_state(store, number)
     row = views.stored_conflict(store, id)
     kinds = {type(side["value"]) for side in row["sides"]} - {type(None)}
     if describe(store).field(row["entity"], row["field"]).type or not kinds or str in kinds:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 import zlib
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
+from crdtsync.errors import BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable
 from crdtsync.hub import codec, state
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import metrics, queues
@@ -15,6 +17,7 @@ from crdtsync.hub.logs.event_log import EventLog, logged_at
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
+from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.operations.status import outbound_lags
 from crdtsync.hub.pieces import Reference
@@ -25,6 +28,9 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
+# What only a conflict about a whole flow has.  One that an earlier release has opened lacks all but the first two.
+OF_FLOW_CONFLICTS = {"flow": "", "cause": "", "why": "", "effects": [], "always": "", "is_always": False}
+OUT_OF_REACH = (BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable, NotFound)  # the last: it has never run
 
 
 def _matches(row: Row, **wanted: str) -> bool:
@@ -130,8 +136,8 @@ def conflict_log(
 
     def rows(prefix: str) -> Iterator[Row]:
         for _, row in store.rows.items(prefix):
-            involved = not system or any(side["system"] == system for side in row["sides"])
-            if involved and row["time"] >= since and _matches(row, status=status, entity=entity, key=key):
+            is_wanted = _involves(row, system) and _matches(row, status=status, entity=entity, key=key)
+            if is_wanted and row["time"] >= since:
                 yield row
 
     found = sorted(rows(state.OPEN_CONFLICTS), key=lambda row: (-row["priority"], row["deadline"]))
@@ -139,6 +145,46 @@ def conflict_log(
     if status != "open":
         found = sorted(rows(state.CLOSED_CONFLICTS), key=lambda row: -row["closed"])
         yield from (_conflict(hub, row) for row in found)
+
+
+def questions(store: State) -> list[Row]:
+    """The open conflicts about whole flows and systems, without those of partitions."""
+    return [row for row in conflict_log(store, status="open") if row["flow"]]
+
+
+def conflicts_of_hub(
+    store: State, *, status: str = "", entity: str = "", key: str = "", system: str = "", since: float = 0
+) -> Iterator[Row]:
+    """`conflict_log`, after the `questions` of the hub's partitions.  Those have a `partition`.
+
+    A partition that cannot be reached is passed over, since the status reports it.
+    """
+    for number in range(describe(store).partition_count) if status in ("", "open") and not key else ():
+        with suppress(*OUT_OF_REACH):
+            for row in in_partition(store, number, questions):
+                is_recent = row["time"] >= (instant(since) or "")
+                if is_recent and _involves(row, system) and _matches(row, entity=entity):
+                    yield row | {"partition": number}
+    yield from conflict_log(store, status=status, entity=entity, key=key, system=system, since=since)
+
+
+def _involves(row: Row, system: str) -> bool:
+    return not system or any(side["system"] == system for side in row["sides"])
+
+
+def find_conflict(store: State, id: str) -> Row:
+    """Like `conflict`.  One that a partition has comes with that `partition`."""
+    try:
+        return conflict(store, id)
+    except NotFound as missing:
+        for number in range(describe(store).partition_count):
+            try:
+                return in_partition(store, number, conflict, id) | {"partition": number}
+            except NotFound:
+                continue
+            except OUT_OF_REACH:
+                missing = NotFound(missing.message, hint=f"Partition {number} cannot be reached, and may have it.")
+        raise missing from None
 
 
 def stored_conflict(store: State, id: str) -> Row:
@@ -166,7 +212,7 @@ def shown_conflict(row: Row, *, personal: bool) -> Row:
     ]
     times = {name: instant(row[name]) for name in ("time", "deadline", "closed")}
     found = row | times | {"sides": sides, "value": shown(row["value"], personal=personal)}
-    found |= {"flow": row.get("flow", ""), "cause": row.get("cause", "")}  # of a conflict about a whole flow
+    found |= {name: row.get(name, empty) for name, empty in OF_FLOW_CONFLICTS.items()}
     return {name: value for name, value in found.items() if name != "notified"}
 
 

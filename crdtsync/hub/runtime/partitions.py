@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from crdtsync import errors
 from crdtsync.hub import codec
 from crdtsync.hub.logs.stats import Totals
-from crdtsync.hub.operations import actions, status, verify, why
+from crdtsync.hub.operations import actions, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
@@ -42,6 +42,9 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         actions.resume,
         actions.backfill,
         actions.forget,
+        actions.resolve,
+        views.conflict,
+        views.questions,
         has_record,
     )
 }

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 Row = dict[str, Any]
 Bucket = Annotated[str, Meta(description="The hub's bucket. Needed only if the cluster has several hubs.")]
 Cursor = Annotated[str, Meta(pattern=r"^(\d{1,9}(-\d{1,16})?)?$", description="The `cursor` of the previous page.")]
+FlowsOnly = Annotated[bool, Meta(description="Only the conflicts about a whole flow or system.")]
 Limit = Annotated[int, Meta(ge=1, le=1000)]
 Search = Annotated[str, Meta(description="Words that must all be in the record's key or name, or in the reason.")]
 Since = Annotated[datetime, Meta(tz=True)] | None
@@ -46,6 +47,7 @@ class Resolution(Struct, forbid_unknown_fields=True):
     side: str = ""
     value: Any = UNSET
     text: str | UnsetType = UNSET
+    always: Annotated[bool, Meta(description="With the first side: do what the conflict's `always` says.")] = False
 
 
 class Selection(Struct, forbid_unknown_fields=True):
@@ -94,7 +96,7 @@ def _named(call: Call, store: State, rows: Iterable[Row], search: str = "") -> I
     hub, words = operations.description.describe(store), search.casefold().split()
     for row in rows:
         record, name = f"{row['entity']}:{row['key']}", ""
-        if row["key"] and call.guard.allows(call.principal, READ, store.name, record):
+        if row["key"] and "partition" not in row and call.guard.allows(call.principal, READ, store.name, record):
             name = operations.records.name_of(store, hub, row["entity"], row["key"])
         text = f"{record} {name} {row['reason']}".casefold()
         if all(word in text for word in words):
@@ -171,21 +173,29 @@ def hub_verify(call: Call, name: str, wait: Wait = 10, bucket: Bucket = "") -> P
 def hub_conflicts(
     call: Call, status: Literal["", "open", "resolved", "merged", "lapsed"] = "", entity: str = "", key: str = "",
     system: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
-    field: str = "", kind: str = "", search: Search = "",
+    field: str = "", kind: str = "", search: Search = "", flows_only: FlowsOnly = False,
 ) -> Page:  # fmt: skip
-    """List the open conflicts by priority and deadline, then the closed ones, newest first."""
+    """List the open conflicts by priority and deadline, then the closed ones, newest first.
+
+    The partitions' open conflicts about whole flows come first, each with its `partition`.
+    """
     with hub_state(call, bucket) as store:
-        log = operations.views.conflict_log
+        log = operations.views.conflicts_of_hub
         rows = log(store, status=status, entity=entity, key=key, system=system, since=_seconds(since))
         wanted = (row for row in rows if field in ("", row["field"]) and kind in ("", row["kind"]))
+        wanted = (row for row in wanted if row["flow"] or not flows_only)
         return _page(_named(call, store, wanted, search), cursor, limit)
 
 
 @routes.get("/hub/conflicts/{id}", VIEW_HUB)
 def hub_conflict(call: Call, id: str, bucket: Bucket = "") -> Row:
-    """Get a conflict, with each system's value."""
+    """Get a conflict, with each system's value. It is looked for in the hub's partitions too.
+
+    One about a whole `flow` has its `cause`, `why` the hub asks, and the `effects` that wait. The value of each
+    side says what that answer does.
+    """
     with hub_state(call, bucket) as store:
-        return next(_named(call, store, [operations.views.conflict(store, id)]))
+        return next(_named(call, store, [operations.views.find_conflict(store, id)]))
 
 
 @routes.post("/hub/conflicts/{id}/resolve", OPERATE_HUB)
@@ -203,8 +213,9 @@ def hub_resolve(call: Call, id: str, body: Resolution, wait: Wait = 10, bucket: 
             value = actions.value_from_text(store, id, body.text)
         cipher = own.pipeline.cipher if own and own.config.hub.bucket == store.name else None
         return actions.resolve(
-            store, id, by=call.who, reason=body.reason, value=value, side=body.side, cipher=cipher, wait=wait
-        )
+            store, id, by=call.who, reason=body.reason, value=value, side=body.side, cipher=cipher, wait=wait,
+            always=body.always,
+        )  # fmt: skip
 
 
 @routes.get("/hub/dead-letters", VIEW_HUB)

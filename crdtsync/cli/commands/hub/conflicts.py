@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,15 +16,18 @@ from crdtsync.cli.commands.hub.common import (
     limit_option,
     lines_of,
     list_output_option,
+    partition_option,
     patience_option,
     print_rows,
     since_option,
     user,
     with_hub,
+    with_whole_hub,
 )
+from crdtsync.cli.commands.hub.effects import effect_lines
 from crdtsync.cli.commands.hub.views import COLUMNS
 from crdtsync.cli.options import FilePath, json_option, output_option
-from crdtsync.cli.output import Printer, as_json, say
+from crdtsync.cli.output import Printer, as_json, say, table
 from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
@@ -31,8 +35,8 @@ if TYPE_CHECKING:
 
 QUEUE = ("id", "priority", "deadline", "level", "kind", "entity", "key", "field", "sides")
 DETAILS = (
-    "id", "status", "kind", "flow", "cause", "entity", "key", "field", "policy", "value", "winner", "time", "priority",
-    "deadline", "level", "closed", "by", "reason", "correlation",
+    "id", "status", "kind", "flow", "partition", "cause", "entity", "key", "field", "policy", "value", "winner", "time",
+    "priority", "deadline", "level", "closed", "by", "reason", "correlation",
 )  # fmt: skip
 
 
@@ -54,11 +58,12 @@ def list_(store: State, output: str, status: str | None, limit: int | None, **fi
     """List the open conflicts, by priority and then by deadline.
 
     A policy has decided the merged ones, a person the resolved ones, and a later change the lapsed ones.
+    Without --partition, it includes the partitions' open conflicts about whole flows.
     """
-    from crdtsync.hub.operations.views import conflict_log
+    from crdtsync.hub.operations.views import conflicts_of_hub
 
     status = status or "open"
-    rows = conflict_log(store, status="" if status == "all" else status, **given(filters))
+    rows = conflicts_of_hub(store, status="" if status == "all" else status, **given(filters))
     if output == "table":
         rows = map(_summarised, rows)
     if status == "open":
@@ -69,30 +74,56 @@ def list_(store: State, output: str, status: str | None, limit: int | None, **fi
 
 def _summarised(row: Row) -> Row:
     """In a table, a conflict about a whole flow has its cause in place of the sides' values."""
-    return row | {"key": f"(flow {row['flow']})", "sides": row["cause"]} if row["flow"] else row
+    place = f", partition {row['partition']}" if "partition" in row else ""
+    return row | {"key": f"(flow {row['flow']}{place})", "sides": row["cause"]} if row["flow"] else row
+
+
+def _state_of(store: State, partition: int | None) -> State:
+    """A conflict is found by its id in any partition, so `--partition` is optional."""
+    from crdtsync.hub.operations.partitions import partition_state
+
+    return store if partition is None else partition_state(store, partition)
 
 
 @conflicts.command("show")
 @click.argument("id")
-@with_hub
+@partition_option
+@with_whole_hub
 @output_option
-def show(store: State, output: str, id: str) -> None:
-    """Show a conflict, with each system's value."""
-    from crdtsync.hub.operations.views import conflict
+def show(store: State, output: str, id: str, partition: int | None) -> None:
+    """Show a conflict: each system's value, or the rows that wait and what each answer would do."""
+    from crdtsync.hub.operations.views import find_conflict
 
-    row = conflict(store, id)
-    details = row | {"reason": ""} if row["reason"] == row["cause"] else row
-    sides = [
-        side | {"side": side["system"], "value": as_json(side["value"]), "effect": side["value"]}
-        for side in row["sides"]
-    ]
-    columns = ("side", "effect") if row["flow"] else ("side", "time", "value")
-    Printer(output).one(row, [*details_of(details, DETAILS), "", *lines_of(sides, columns)])
+    row = find_conflict(_state_of(store, partition), id)
+    Printer(output).one(row, _flow_conflict_lines(row) if row["flow"] else _field_conflict_lines(row))
     if output == "table" and row["status"] == "open":
         choice = "--value COUNT" if row["kind"] == "negative" else "(--side SIDE | --value VALUE)"
         choice = "--side SIDE" if row["flow"] or row["kind"] == "creation" else choice
+        choice = f"--side {row['sides'][0]['system']}" if row["flow"] and len(row["sides"]) == 1 else choice
         say()
         say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
+
+
+def _field_conflict_lines(row: Row) -> list[str]:
+    sides = [side | {"side": side["system"], "value": as_json(side["value"])} for side in row["sides"]]
+    return [*details_of({"partition": None} | row, DETAILS), "", *lines_of(sides, ("side", "time", "value"))]
+
+
+def _flow_conflict_lines(row: Row) -> Iterator[str]:
+    """What has happened, the rows that wait, and the answers.  No sentence is cut short, as it would be in a table."""
+    hidden = dict.fromkeys(["cause", "policy", "value", *(["reason"] if row["reason"] == row["cause"] else [])])
+    yield from details_of({"partition": None} | row | hidden, DETAILS)
+    yield from ("", safe(row["cause"]))
+    if row["why"]:
+        yield safe(f"Why the hub asks: {row['why']}")
+    if row["effects"]:
+        yield from ("", *effect_lines(row["effects"]))
+    answers = {f"--side {side['system']}": side["value"] for side in row["sides"]}
+    if row["always"]:
+        answers[f"--side {row['sides'][0]['system']} --always"] = row["always"]
+    chosen = f"--side {row['winner']}" + " --always" * row["is_always"]
+    cells = [[answer, text + " (chosen)" * (answer == chosen)] for answer, text in answers.items()]
+    yield from ("", *table(cells, ("answer", "effect")))
 
 
 @conflicts.command("resolve")
@@ -100,17 +131,19 @@ def show(store: State, output: str, id: str) -> None:
 @click.option("--side", metavar="SYSTEM", help="Take this system's value.")
 @click.option("--value", metavar="VALUE", help="Take this value. For a ledger it is a count.")
 @json_option
+@click.option("--always", is_flag=True, help="Give this answer in later cases too, if `show` offers that.")
 @click.option("--reason", required=True, metavar="TEXT", help="Why; it goes into the conflict log.")
 @click.option("--by", metavar="NAME", help="Who decided.  [default: your user name]")
 @click.option(
     "--hub", "file", type=FilePath(), metavar="FILE", help="The hub file, whose key encrypts a personal value."
 )
 @patience_option(10)
-@with_hub
+@partition_option
+@with_whole_hub
 @output_option
 def resolve(
     store: State, output: str, id: str, side: str | None, value: str | None, as_json: bool, reason: str, by: str | None,
-    file: Path | None, wait: float,
+    file: Path | None, wait: float, always: bool, partition: int | None,
 ) -> int:  # fmt: skip
     """Settle a conflict with one side's value, or with another value.
 
@@ -123,6 +156,7 @@ def resolve(
 
     if (side is None) == (value is None):
         raise click.UsageError("Give either --side or --value.")
+    store = _state_of(store, partition)
     choice: Row = {"side": side}
     if value is not None:
         try:
@@ -130,7 +164,7 @@ def resolve(
         except ValueError as error:
             raise click.UsageError(f"--value is not JSON: {error}.") from None
     cipher = Cipher.of(load(file)) if file else None
-    row = actions.resolve(store, id, by=by or user(), reason=reason, cipher=cipher, wait=wait, **choice)
+    row = actions.resolve(store, id, by=by or user(), reason=reason, cipher=cipher, wait=wait, always=always, **choice)
     Printer(output).one(row, [_outcome(row)])
     return 3 if row["status"] == "open" else 0
 
@@ -139,7 +173,9 @@ def _outcome(row: Row) -> str:
     if row["status"] == "open":
         return "The resolution is queued, and no hub has applied it yet. See: crdtsync hub status"
     if row["flow"]:
-        return safe(f"Resolved {row['id']} for {row['flow']}: {row['value']}")
+        return safe(
+            f"Resolved {row['id']} for {row['flow']}: {row['value']} {row['always'] * row['is_always']}".strip()
+        )
     if row["kind"] == "creation":
         return safe(f"Resolved {row['id']} for {row['entity']}:{row['key']}. {row['value']}")
     if row["kind"] == "unexplained":

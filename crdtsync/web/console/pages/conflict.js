@@ -2,8 +2,9 @@
 
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
+import { number } from "../format.js";
 import { href, leave } from "../router.js";
-import { action, ago, back, badge, card, correlationLink, facts, heading, notice, recordLink, toast, value } from "../ui.js";
+import { action, ago, back, badge, card, correlationLink, facts, heading, notice, recordLink, table, toast, value } from "../ui.js";
 import { recordName } from "./queues.js";
 
 export const CAUSES = {
@@ -16,11 +17,22 @@ export const CAUSES = {
   deletions: "Many records are gone from a system. The hub deletes none of them until a person decides.",
   restore: "A system has gone back to an earlier state. New writes flow, and the rest waits for a person.",
   gap: "Changes of a system were lost, and the hub cannot read the system to find them.",
+  existing: "A target has rows of its own under the keys of records. The hub overwrites none of them until a person decides.",
+  removals: "The hub would delete rows that no system has asked it to delete. It waits until a person decides.",
+  changed: "A flow reads other records than before the hub file was changed. It waits until a person confirms that.",
+  identity: "Another system answers at this address. The hub neither reads nor writes it until a person decides.",
 };
+
+const TITLES = { existing: "existing rows", changed: "another table or key", identity: "another system" };
 
 /** A conflict is about one field of a record, or about many records of a flow. */
 export function subject(row) {
-  return row.flow ? `${row.kind} in ${row.flow}` : `${row.field} of ${row.entity}:${row.key}`;
+  return row.flow ? `${TITLES[row.kind] ?? row.kind} in ${row.flow}` : `${row.field} of ${row.entity}:${row.key}`;
+}
+
+/** The partition of a conflict in a list that is about the whole hub. */
+export function partitionNote(row) {
+  return row.partition != null && h("p.muted", `partition ${row.partition}`);
 }
 
 export function deadline(row) {
@@ -33,15 +45,18 @@ export async function conflict(id, bucket, { mayResolve, audited }) {
   return [
     back("Conflicts", href("conflicts", "", { bucket })),
     heading(subject(row), CAUSES[row.kind], badge(row.status)),
-    (row.cause || (open && row.reason)) && notice("warn", row.cause || row.reason),
+    (row.cause || (open && row.reason)) && notice("warn", h("p", row.cause || row.reason), row.why && h("p", `Why the hub asks: ${row.why}`)),
+    row.effects.length > 0 && card(open ? "Rows that wait" : "Rows that waited", effectsTable(row.effects)),
     open && mayResolve ? card(row.flow ? "Choose what to do" : "Choose the value to keep", form(row, bucket)) : sidesCard(row),
     card("Details", facts({
       Flow: row.flow && h("span.mono", row.flow),
+      Partition: row.partition != null && String(row.partition),
       Record: !row.flow && [recordLink(`${row.entity}:${row.key}`, bucket), recordName(row)],
       [open ? "Value until resolved" : "Result"]: !row.flow && value(row.value),
       "Resolved by": row.by && [row.by, audited && [" · ", h("a", { href: href("audit", "", { target: row.id }) }, "audit entry")]],
       Reason: !open && row.reason,
-      Policy: row.policy,
+      "From then on": row.is_always && row.always,
+      Policy: !row.flow && row.policy,
       Priority: String(row.priority),
       Opened: ago(row.time),
       [open ? "Deadline" : "Closed"]: open ? deadline(row) : ago(row.closed),
@@ -49,6 +64,22 @@ export async function conflict(id, bucket, { mayResolve, audited }) {
       "Conflict id": h("span.mono", row.id),
     })),
   ];
+}
+
+function effectsTable(effects) {
+  const action = (effect) => effect.is_cascade
+    ? [badge("cascade", "bad"), h("p.muted", "Foreign keys would delete or change them.")]
+    : badge(effect.action, { create: "good", change: "warn", delete: "bad" }[effect.action]);
+  const examples = (effect) => effect.action === "change"
+    ? effect.examples.map((each) => h("p", value(each)))
+    : h("div.chips", effect.examples.map((each) => h("bdi.chip.mono", each)));
+  return table([
+    ["System", (effect) => effect.system],
+    ["Table", (effect) => h("bdi.mono", effect.table)],
+    ["Action", action],
+    ["Rows", (effect) => number(effect.rows), "number"],
+    ["Examples", examples],
+  ], effects);
 }
 
 /** The sides of a conflict that is closed, or that the user may not resolve. */
@@ -70,20 +101,25 @@ function form(row, bucket) {
   const sides = row.kind === "negative" ? [] : row.sides;
   const radio = (side) => h("input", { type: "radio", name: "side", value: side, required: true, checked: !sides.length });
   const chooseOwn = (event) => ([...event.target.form.querySelectorAll("[name=side]")].at(-1).checked = true);
+  // `always` goes only with the first side, which is the system's.
+  const chooseFirst = (event) => event.target.checked && (event.target.form.querySelector("[name=side]").checked = true);
+  const onchange = ({ target }) => row.always && target.value !== sides[0].system && (target.form.elements.always.checked = false);
   const onsubmit = action(async (element) => {
-    const { side, text, reason } = Object.fromEntries(new FormData(element));
+    const { side, text, reason, always } = Object.fromEntries(new FormData(element));
     if (!side && !text) throw new Error("Enter the value to keep.");
-    const outcome = await post(`hub/conflicts/${row.id}/resolve`, { reason, ...(side ? { side } : { text }) }, { bucket });
+    const outcome = await post(`hub/conflicts/${row.id}/resolve`, { reason, ...(side ? { side } : { text }), ...(always && { always: true }) }, { bucket });
     if (outcome.status === "open") return toast("warn", "The decision is stored. The hub has not applied it yet.");
     toast("good", `Resolved ${subject(row)}.`);
     leave(row.id);
   });
   // The key changes with the values, which clears a choice that was made before one of them changed.
   return h("form.padded", { onsubmit },
-    h("div.sides", { role: "radiogroup", "aria-label": row.flow ? "What to do" : "Value to keep", "data-key": JSON.stringify(sides) },
+    h("div.sides", { role: "radiogroup", "aria-label": row.flow ? "What to do" : "Value to keep", "data-key": JSON.stringify(sides), onchange },
       sides.map((side) => h("label.side-value", sideBody(row, side, radio(side.system)))),
       !row.flow && h("label.side-value", h("span.source", radio(""), sides.length ? "Another value" : "Counted level"),
         h("input", { name: "text", "aria-label": "Value", autocomplete: "off", oninput: chooseOwn }))),
+    row.always && h("label.always", h("input", { type: "checkbox", name: "always", onchange: chooseFirst }),
+      h("span", h("strong", `Always choose ${sides[0].system}. `), row.always)),
     h("div.filters",
       h("label.field", h("span.label", "Reason"),
         h("input", { name: "reason", required: true, maxlength: 2000, placeholder: "Why this is right", autocomplete: "off" })),

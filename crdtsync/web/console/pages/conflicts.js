@@ -6,7 +6,7 @@ import { count } from "../format.js";
 import { href } from "../router.js";
 import { bulkButton, selectionColumn } from "../selection.js";
 import { ago, ask, badge, card, dropdown, empty, field, filters, heading, pager, select, table, tabs, toast, value } from "../ui.js";
-import { CAUSES, conflict, deadline, subject } from "./conflict.js";
+import { CAUSES, conflict, deadline, partitionNote, subject } from "./conflict.js";
 import { inPartitions, queueFilters, recordName } from "./queues.js";
 
 export async function conflicts({ id, user, may, query, hub }) {
@@ -22,7 +22,7 @@ export async function conflicts({ id, user, may, query, hub }) {
   const link = (row) => h("a.mono", { href: href("conflicts", row.id, { bucket }) }, row.flow || `${row.entity}:${row.key}`);
   const columns = [
     ...(bulk ? [selection()] : []),
-    ["Record or flow", (row) => [link(row), recordName(row)]],
+    ["Record or flow", (row) => [link(row), recordName(row), partitionNote(row)]],
     ["Field", (row) => row.field],
     ["Values", (row) => row.cause || h("div.chips", row.sides.map(sideChip))],
     ["Kind", (row) => badge(row.kind, "")],
@@ -33,7 +33,7 @@ export async function conflicts({ id, user, may, query, hub }) {
     ? empty("good", "No open conflicts", "Nothing is waiting for a decision.")
     : empty("conflicts", "No such conflicts");
   return [
-    heading("Conflicts", "Edits that need a decision, by priority and deadline.",
+    heading("Conflicts", "What needs a decision, by priority and deadline.",
       tabs("status", { "": "Open", resolved: "Resolved", merged: "Merged by policy", all: "All" })),
     elsewhere,
     filters(fields, field("field", "Field"), select("kind", "Kind", ["", ...Object.keys(CAUSES)])),

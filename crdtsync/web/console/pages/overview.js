@@ -8,6 +8,7 @@ import { bytes, count, duration, milliseconds, number, percent, perSecond, sum }
 import { Rates } from "../rates.js";
 import { href } from "../router.js";
 import { action, ago, badge, card, heading, notice, table, tile, toast } from "../ui.js";
+import { partitionNote, subject } from "./conflict.js";
 import { flowControls, flowStatus, lettersLink } from "./flows.js";
 import { backlog, map } from "./map.js";
 
@@ -18,6 +19,7 @@ export async function overview({ query: { bucket }, hub: known, may }) {
   const [status, hub, activity] = await Promise.all([
     may("cluster.view") ? get("status") : null, known && get("hub/status", { bucket }), known && get("hub/activity", { bucket }),
   ]);
+  const questions = hub?.open_conflicts ? await get("hub/conflicts", { status: "open", flows_only: true, limit: FINDINGS_MAX, bucket }) : null;
   const measured = new Map(activity?.flows.map((row) => [`${row.direction}/${row.flow}`, row]));
   rates.add({
     events: Object.fromEntries(Object.entries(status?.buckets ?? {}).map(([name, each]) => [name, each.events])),
@@ -39,6 +41,8 @@ export async function overview({ query: { bucket }, hub: known, may }) {
       problems.length ? badge("Failing", "bad") : warnings.length ? badge("Degraded", "warn") : badge("Healthy", "good")),
     list("bad", problems),
     list("warn", warnings),
+    questions?.items.length > 0 && card("Waiting for a decision", questionTable(questions.items, bucket),
+      questions.cursor && h("a", { href: href("conflicts", "", { bucket }) }, "Show all")),
     h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),
     status && card(hub ? "Systems and nodes" : "Nodes", map(view), h("span.muted", `as seen from ${status.node}`)),
     hub && card("Flows", flowTable(view)),
@@ -60,6 +64,18 @@ function inventory({ status, members, edges, hub }) {
 function queueLinks(hub, bucket) {
   return [["conflicts", hub.open_conflicts, "open conflict"], ["dead-letters", hub.dead_letters, "dead letter"]].map(
     ([page, total, noun]) => total > 0 && h("a.button", { href: href(page, "", { bucket }) }, count(total, noun)));
+}
+
+function questionTable(rows, bucket) {
+  const waiting = (row) => row.effects.length ? sum(row.effects.map((effect) => effect.rows)) : null;
+  const review = (row) => h("a.button.small", { href: href("conflicts", row.id, { bucket }), "aria-label": `Review ${subject(row)}` }, "Review");
+  return table([
+    ["Flow", (row) => [h("span.mono", row.flow), partitionNote(row)]],
+    ["What happened", (row) => row.cause],
+    ["Rows", (row) => number(waiting(row)), "number"],
+    ["Opened", (row) => ago(row.time)],
+    ["Actions", review, "actions"],
+  ], rows, (row) => row.id);
 }
 
 function list(tone, texts) {

@@ -14,8 +14,8 @@ export async function queueFilters(bucket) {
 }
 
 const QUEUES = {
-  conflicts: { size: "open_conflicts", noun: "open conflict", command: "conflicts" },
-  "dead-letters": { size: "dead_letters", noun: "dead letter", command: "dlq" },
+  conflicts: { size: "open_conflicts", noun: "open conflict", command: "conflicts", scope: "Of the partitions, this list has only the open conflicts about whole flows." },
+  "dead-letters": { size: "dead_letters", noun: "dead letter", command: "dlq", scope: "This list leaves out the partitions." },
 };
 
 /** A list covers one bucket. Resolves to a notice of what waits in the hub's partitions, or to nothing. */
@@ -25,7 +25,7 @@ export async function inPartitions(page, hub, bucket) {
   if (shown >= 0) {
     return notice("warn", `This list is of partition ${shown} only. `, h("a", { href: href(page, "", { bucket: hub.bucket }) }, "Back to the hub"));
   }
-  const { size, noun, command } = QUEUES[page], { partitions } = await get("hub/status", { bucket: hub.bucket });
+  const { size, noun, command, scope } = QUEUES[page], { partitions } = await get("hub/status", { bucket: hub.bucket });
   const line = ({ partition, [size]: waiting }) => {
     if (waiting === null) return h("p", `Partition ${partition} cannot be reached.`);
     const place = hub.partitions[partition];
@@ -34,7 +34,7 @@ export async function inPartitions(page, hub, bucket) {
       : ["Run ", h("code", `crdtsync hub ${command} list --partition ${partition}`)]);
   };
   const lines = partitions.filter((each) => each[size] !== 0).map(line);
-  return lines.length ? notice("warn", h("p", "This list leaves out the partitions."), lines) : null;
+  return lines.length ? notice("warn", h("p", scope), lines) : null;
 }
 
 /** What people call a row's record, on a line of its own. */
