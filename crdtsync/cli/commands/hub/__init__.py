@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, records, setup, verify, views
+from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, plan, records, setup, verify, views
 from crdtsync.errors import ExtraMissing
 
 
@@ -25,9 +25,9 @@ class HubGroup(click.Group):
 
 
 COMMANDS = (
-    setup.init, setup.check, flows.status, flows.backfill, flows.pause, flows.resume, views.events, conflicts.conflicts,
-    dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile, records.forget,
-    views.report, views.view,
+    setup.init, setup.check, plan.plan, flows.status, flows.backfill, flows.pause, flows.resume, views.events,
+    conflicts.conflicts, dlq.dlq, records.why, history.history, history.undo, verify.verify, records.reconcile,
+    records.forget, views.report, views.view,
 )  # fmt: skip
 
 
@@ -35,6 +35,6 @@ COMMANDS = (
 def command() -> None:
     """Set up, inspect and control the hub, which syncs databases, shops and caches.
 
-    `crdtsync start DIR --hub FILE` runs a hub. Only init, check and reconcile need the file; the other commands work
-    through any node of the cluster.
+    `crdtsync start DIR --hub FILE` runs a hub. Only init, check, plan and reconcile need the file; the other commands
+    work through any node of the cluster.
     """

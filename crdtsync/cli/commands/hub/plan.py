@@ -1,0 +1,128 @@
+"""`crdtsync hub plan`."""
+
+from __future__ import annotations
+
+import logging
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import click
+
+from crdtsync.cli.commands.hub.common import Row, plural, progress_bar
+from crdtsync.cli.commands.hub.effects import effect_lines
+from crdtsync.cli.options import ADMIN_SOCKET, FilePath, Remote, connection_options, output_option
+from crdtsync.daemon.escape import safe
+from crdtsync.errors import StoreInUse, Unreachable
+from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
+
+INCOMPLETE, WAITS = 1, 3  # exit codes
+
+
+@click.command("plan")
+@click.argument("file", type=FilePath(), metavar="FILE")
+@click.option("--first-start", is_flag=True, help="Plan a start in an empty directory, and ask no node.")
+@connection_options
+@output_option
+def plan(remote: Remote, file: Path, first_start: bool) -> int:
+    """Show what a start with a hub file would create, change and delete.
+
+    It reads every system, and changes nothing. It starts from the state of the hub at --node, which can also be the
+    directory of a stopped node. Without --node, it plans a first start unless a hub runs at the default address.
+
+    The exit code is 1 if a system could not be read, and otherwise 3 if something would wait for a person.
+    """
+    from crdtsync.hub import load
+    from crdtsync.hub.operations.plan import plan as plan_of
+
+    config = load(file)
+    with ExitStack() as stack:
+        log = logging.getLogger("crdtsync")
+        stack.callback(log.setLevel, log.level)
+        log.setLevel(logging.ERROR)  # the hub's stages would report what they do to the copy
+        nodes = [] if first_start else _nodes(remote, stack)
+        with progress_bar() as show:
+            found = plan_of(config, *nodes, progress=show)
+    found = {"node": ", ".join(remote.nodes) if nodes else None, **found}
+    remote.printer.one(found, _lines(found))
+    return INCOMPLETE if not found["complete"] else WAITS if found["questions"] else 0
+
+
+def _nodes(remote: Remote, stack: ExitStack) -> list[Any]:
+    """None if no node was named, and none answers at the default address."""
+    from crdtsync.storage.directory import Directory, check_marker
+
+    if len(remote.nodes) == 1 and (path := Path(remote.nodes[0])).is_dir():
+        if not check_marker(path):
+            return []
+        try:
+            with closing(Directory(path, create=False)):  # which keeps the node from starting meanwhile
+                return [_opened_copy(each, stack) for each in (path, *sorted(path.glob(f"{WORKERS_FOLDER}/[0-9]*")))]
+        except StoreInUse:
+            pass  # the node runs
+    try:
+        return [stack.enter_context(remote.client())]
+    except Unreachable:
+        if remote.named:
+            raise
+        return []
+
+
+def _opened_copy(path: Path, stack: ExitStack) -> Any:
+    """Opening a store writes to it, and converts one of an earlier version."""
+    import crdtsync
+
+    copy = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="crdtsync-plan-")), "store")
+    shutil.copytree(path, copy, ignore=shutil.ignore_patterns(ADMIN_SOCKET, WORKERS_FOLDER))
+    return stack.enter_context(crdtsync.open(copy))
+
+
+def _lines(found: Row) -> Iterator[str]:
+    yield safe(_basis(found))
+    if any(system["tables"] for system in found["systems"]):
+        yield ""
+    for system in found["systems"]:
+        yield from map(safe, _table_lines(system))
+    if found["effects"]:
+        yield ""
+        waits = [row | {"waits": row["question"] and f"({row['question']})"} for row in found["effects"]]
+        yield from effect_lines(waits, ["waits"] if found["questions"] else [])
+    if found["questions"]:
+        yield from ("", "This would wait for a person:")
+    for question in found["questions"]:
+        yield safe(f"  ({question['number']}) {question['reason']}")
+    remarks = [
+        f"{label}: {system['name']}: {text}"
+        for label, kind in (("Note", "notes"), ("Error", "errors"))
+        for system in found["systems"]
+        for text in system[kind]
+    ]
+    yield from map(safe, ["", *remarks] if remarks else [])
+    yield from ("", _summary(found))
+
+
+def _basis(found: Row) -> str:
+    if not found["first_start"]:
+        return f"Plan for a start with {found['file']}, from the state of the hub at {found['node']}."
+    reason = f"No hub has run at {found['node']}." if found["node"] else "If the hub has run before, pass --node DIR."
+    return f"Plan for a first start with {found['file']}. {reason}"
+
+
+def _table_lines(system: Row) -> Iterator[str]:
+    if created := [table["table"] for table in system["tables"] if table["action"] == "create"]:
+        yield f"Tables to create in {system['name']}: {', '.join(created)}."
+    for table in system["tables"]:
+        if table["action"] == "change":
+            yield f"Columns to add to {table['table']} in {system['name']}: {', '.join(table['columns'])}."
+
+
+def _summary(found: Row) -> str:
+    totals = found["totals"]
+    parts = [f"{plural(totals['create'], 'row')} to create", f"{totals['change']:,} to change"]
+    parts.append(f"{totals['delete']:,} to delete")
+    parts += [f"{totals['cascade']:,} in cascades"] if totals["cascade"] else []
+    waiting = f" {totals['waiting']:,} would wait for a person." if totals["waiting"] else ""
+    return f"{'Plan' if found['complete'] else 'Incomplete plan'}: {', '.join(parts)}.{waiting} Nothing was changed."

@@ -1,0 +1,157 @@
+"""Runs the steps of a plan.  A system that fails is reported, and the others are still planned."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+
+from crdtsync.errors import CrdtsyncError
+from crdtsync.hub import state
+from crdtsync.hub.config import shops
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.gate.addresses import note_addresses
+from crdtsync.hub.identity.checks import doubt
+from crdtsync.hub.ids.origins import store_origins
+from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.operations.plan.outcome import Outcome, Question, Row
+from crdtsync.hub.operations.plan.previous import Previous
+from crdtsync.hub.operations.plan.scratch import scratch_copy, states_of
+from crdtsync.hub.operations.plan.sources import Progress, SourceReading, compute_derived, merge_service_edits
+from crdtsync.hub.operations.plan.systems import Systems
+from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayWrites
+from crdtsync.hub.operations.sides import Target, sides_of
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.runtime import reconfiguration
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.worker import Worker
+
+
+def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done, total: None) -> Row:
+    """What a start with this file would do, ready for JSON and with personal data masked.
+
+    `nodes` are open nodes or clients that hold the hub's buckets between them; one is usually enough.  Without any, or
+    if no hub has run there, it plans a first start.  docs/guide/hub-plan.md describes the result.
+
+    Raises ConfigError if a start would refuse the file, QueryError if a derived entity's query fails, and the errors of
+    a node that cannot be read.
+    """
+    originals = states_of(nodes, config)
+    with scratch_copy(originals, config) as copy:
+        previous = Previous(copy, originals)
+        pipeline = Pipeline(copy.node, dataclasses.replace(config, file=config))  # one hub for all partitions
+        reconfiguration.check(pipeline)
+        store_origins(config, copy)
+        note_addresses(pipeline)
+        with closing(Systems(pipeline)) as systems:
+            outcome = Planner(pipeline, previous, systems, progress).run()
+    return {"file": str(config.path), "first_start": not previous.has_run, **outcome.as_row()}
+
+
+class Planner:
+    def __init__(self, pipeline: Pipeline, previous: Previous, systems: Systems, progress: Progress) -> None:
+        self._pipeline, self._config, self._store = pipeline, pipeline.config, pipeline.state
+        self._previous, self._systems, self._progress = previous, systems, progress
+        self._outcome = Outcome(pipeline.config)
+        self._left_out: set[str] = set()  # the systems and flows that wait or have failed
+
+    def run(self) -> Outcome:
+        routes = list(self._pipeline.routes.values())
+        for name in self._config.systems:
+            with self._reporting(name, name):
+                self._look_at(name)
+        for route in routes:
+            self._note_limits(route)
+        conflicts_before = {id for id, _ in self._store.rows.items(state.OPEN_CONFLICTS)}
+        for entity in self._config.entities.values():
+            if not entity.sql:
+                merge_service_edits(self._pipeline, entity.name)
+        self._read(routes)
+        compute_derived(self._pipeline)
+        for route in routes:
+            if route.flow.outbound and not route.flow.dry_run and self._is_planned(route):
+                with self._reporting(route.flow.system, route.flow.name):
+                    self._write(route)
+        self._note_dead_letters()
+        self._ask_about_fields(conflicts_before)
+        return self._outcome
+
+    @contextmanager
+    def _reporting(self, system: str, name: str) -> Iterator[None]:
+        """A failure of the system ends the block, and leaves out `name`, which is the system or one of its flows."""
+        try:
+            yield
+        except (CrdtsyncError, BrokenPipeError):
+            raise
+        except Exception as error:
+            self._left_out.add(name)
+            self._systems.disconnect(system)
+            message = Worker(self._pipeline, "plan", lambda _: None, system).message_for(error)
+            errors = self._outcome.systems[system].errors
+            errors.append(message if name == system else f"{name}: {message}")
+
+    def _is_planned(self, route: Route) -> bool:
+        """A two-way flow needs what its system has."""
+        readers = (each for each in self._pipeline.routes.values() if each.link_prefix == route.link_prefix)
+        return self._left_out.isdisjoint([route.flow.system, route.flow.name, *(each.flow.name for each in readers)])
+
+    def _look_at(self, name: str) -> None:
+        if not self._config.flows_of(name):
+            return
+        if reason := doubt(self._store, self._systems[name].inner):
+            self._left_out.add(name)
+            text = f"{reason} The hub would neither read nor write {name}."
+            self._outcome.ask(Question("identity", name, "", self._config.redact(text)))
+        else:
+            self._outcome.systems[name].tables += self._systems.plan_tables(name)
+
+    def _note_limits(self, route: Route) -> None:
+        flow, note = route.flow, self._outcome.note
+        if flow.dry_run:
+            note(flow.system, f"{flow.name} is a dry run, so it changes nothing.")
+        elif self._pipeline.paused(flow):
+            note(flow.system, f"{flow.name} is paused. What it leads to happens once it is resumed.")
+        if flow.outbound and route.mapper.fields.ledgers:
+            note(flow.system, f"Changes of the stock levels of {flow.entity} are not in the plan.")
+
+    def _read(self, routes: list[Route]) -> None:
+        sides = [side for side in sides_of(routes) if side.flow.inbound]
+        sides.sort(key=lambda side: not shops.reads_accounts(self._config, side.flow))  # as backfills do
+        for side in sides:
+            if self._is_planned(side.route):
+                with self._reporting(side.flow.system, side.flow.name):
+                    connector = self._systems[side.flow.system]
+                    SourceReading(self._pipeline, self._previous, self._outcome, side, connector, self._progress).run()
+
+    def _write(self, route: Route) -> None:
+        flow, connector = route.flow, self._systems[route.flow.system]
+        given = self._pipeline, self._previous, self._outcome
+        if shops.is_action(self._config, flow):
+            self._outcome.note(flow.system, f"What {flow.name} would send is not in the plan.")
+        elif route.two_way:
+            TwoWayWrites(*given, route, connector).run()
+        elif flow.deliver == "state" and connector.lists_records(flow):
+            OneWayWrites(*given, Target(route, route), connector).run(self._progress)
+        else:
+            Messages(*given, route, connector).run()
+
+    def _note_dead_letters(self) -> None:
+        counts, reasons = Counter[str](), dict[str, str]()
+        for _, letter in self._store.rows.items(state.DEAD_LETTERS):
+            counts[letter["system"]] += 1
+            reasons.setdefault(letter["system"], letter["reason"])
+        for system, rows in counts.items():
+            text = f"Rows that the hub cannot take in, and that become dead letters: {rows:,}. {reasons[system]}"
+            self._outcome.note(system, text)
+
+    def _ask_about_fields(self, conflicts_before: set[str]) -> None:
+        counts, examples = Counter[str](), dict[str, str]()
+        for id, row in self._store.rows.items(state.OPEN_CONFLICTS):
+            if not (id in conflicts_before or flow_conflicts.is_about_flow(row)):
+                counts[row["entity"]] += 1
+                examples.setdefault(row["entity"], f"{row['field']} of {row['entity']}:{row['key']}")
+        for entity, conflicts in counts.items():
+            reason = f"Conflicts about single fields of {entity}: {conflicts:,}, such as {examples[entity]}."
+            self._outcome.ask(Question("fields", "", "", reason))

@@ -1,0 +1,170 @@
+"""Brings the copy of the hub's state to where a start would bring it, with the hub's own stages."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from graphlib import TopologicalSorter
+from itertools import chain
+
+from crdtsync.hub import state
+from crdtsync.hub.config.derived import definition_of, fingerprint
+from crdtsync.hub.connector import Event
+from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.derived.derivation import Derivation
+from crdtsync.hub.gate import addresses, allowances, preview
+from crdtsync.hub.gate.policy import Harm, judge
+from crdtsync.hub.inbound.backfills import Backfills
+from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.remapping import remap_links
+from crdtsync.hub.logs import verifications
+from crdtsync.hub.merge.flow_conflicts import open_conflicts_of
+from crdtsync.hub.merge.service_edits import comparable
+from crdtsync.hub.operations.comparison import Comparison, Vanished
+from crdtsync.hub.operations.plan.outcome import Outcome, Question
+from crdtsync.hub.operations.plan.previous import Previous
+from crdtsync.hub.operations.plan.systems import ReadOnly
+from crdtsync.hub.operations.reading import is_key, record_keys
+from crdtsync.hub.operations.sides import Side
+from crdtsync.hub.pages import Origin, chunks
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.records.stored import read_published
+
+Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known
+
+
+class SourceReading:
+    """Of one flow that reads."""
+
+    def __init__(
+        self, pipeline: Pipeline, previous: Previous, outcome: Outcome, side: Side, connector: ReadOnly,
+        progress: Progress,
+    ) -> None:  # fmt: skip
+        self._pipeline, self._store, self._previous, self._outcome = pipeline, pipeline.state, previous, outcome
+        self._side, self._flow, self._connector, self._progress = side, side.flow, connector, progress
+        self._intake = Intake(pipeline, side.flow.system)
+
+    def run(self) -> None:
+        flow, route = self._flow, self._side.route
+        if not self._connector.lists_records(flow):
+            self._outcome.note(flow.system, f"{flow.name} cannot list its records, so its events are not in the plan.")
+            return
+        for _ in remap_links(self._pipeline, route):
+            pass
+        before = self._previous.flow(route)
+        was_read = before is not None and before.inbound
+        if addresses.awaits_preview(self._store, flow):
+            self._preview()
+        if not Backfills(self._pipeline, self._intake, can_scan=True).is_complete(route):
+            self._backfill()
+        if was_read:
+            self._catch_up()
+
+    def _apply(self, events: list[Event]) -> None:
+        for event in events:
+            event.resource, event.id = self._flow.resource or event.resource, ""
+        if events:
+            self._intake.apply(events, Origin("scan", time.time(), self._flow.name, baseline=True))
+
+    def _comparison(self) -> Comparison:
+        def show_progress(_asked_system: bool) -> None:
+            self._progress(self._flow.name, comparison.read, comparison.listing.total)
+
+        comparison = Comparison(self._store, self._side, self._connector, show_progress)
+        return comparison
+
+    def _backfill(self) -> None:
+        self._intake.filling.add(self._flow.name)
+        read = 0
+        for page in self._connector.scan(self._flow, None):
+            check_page(page, "scan")
+            self._apply(page.events)
+            self._progress(self._flow.name, read := read + len(page.events), page.total)
+        self._intake.filling.clear()
+
+    def _preview(self) -> None:
+        """Of a flow that has another `resource` or `key`."""
+        flow, present = self._flow, list(map(addresses.address_of, self._connector.flows))
+        former = next((each for each in addresses.former_addresses(self._store, flow) if each not in present), None)
+        if former is None:
+            return
+        harm, _ = preview.compare(self._store, self._side.route, former, self._connector, lambda _: None)
+        if (verdict := judge(flow, harm)).action != "pass":
+            reason = f"{flow.name} reads another table or key. Records that it would replace or lose: {harm.rows:,}."
+            keys = (each.key for _, mismatches in self._comparison().listed() for each in mismatches)
+            self._hold(keys, Question("changed", flow.system, flow.name, f"{reason} {verdict.reason}"))
+
+    def _catch_up(self) -> None:
+        """What the system has, and the hub has not heard of, is what its log or a verification would bring."""
+        side, comparison, outside = self._side, self._comparison(), list[str]()
+        for _, mismatches in comparison.listed():
+            wanted = (each for each in mismatches if self._flow.backfill or each.link.known)
+            news = {
+                each.key: each.event for each in wanted if each.event and side.is_news(each.key, each.event, each.link)
+            }
+            outside += [key for key, event in news.items() if side.leaves_out(event)]
+            self._apply(list(news.values()))
+        absent = chain.from_iterable(comparison.absent())
+        vanished = {each.key: Vanished(each.link.version, each.link.ref) for each in absent if each.link.exists}
+        if self._flow.deletes and (vanished or outside):
+            self._judge_missing(comparison, list(vanished), outside)
+        for events in comparison.deletions(vanished):
+            self._apply(events)
+
+    def _judge_missing(self, comparison: Comparison, vanished: list[str], outside: list[str]) -> None:
+        """`outside` are the records whose rows the flow no longer selects."""
+        flow, route, keys = self._flow, self._side.route, [*vanished, *outside]
+        table_rows, is_changed = comparison.read + len(vanished), not self._previous.is_unchanged(route)
+        if not is_changed and (waiting := open_conflicts_of(self._store, flow.name, "deletions", "restore")):
+            self._hold(keys, Question(waiting[0]["kind"], flow.system, flow.name, waiting[0]["cause"]))
+            return
+        if is_changed:
+            harm = Harm("changed file", table_rows, len(keys), doubt="The flow has changed.")
+        elif self._connector.inner.can("stream") and verifications.open_gap(self._store, flow.name) is None:
+            keys = vanished
+            harm = Harm("event", table_rows, len(keys), reported=len(keys))
+        else:
+            harm = Harm("repair", table_rows, len(keys), doubt=comparison.doubt_about_absence() if vanished else "")
+        verdict = judge(flow, harm, allowances.allowed(self._store, flow, route.fingerprint))
+        if verdict.action != "pass":
+            reason = f"Records that {flow.name} no longer finds in {flow.system}: {len(keys):,}. {verdict.reason}"
+            self._hold(keys, Question("deletions", flow.system, flow.name, reason))
+
+    def _hold(self, keys: Iterable[str], question: Question) -> None:
+        self._outcome.hold(self._flow.entity, keys, self._outcome.ask(question))
+
+
+def merge_service_edits(pipeline: Pipeline, entity: str) -> None:
+    """Merge what was written to the records through the store's API while no hub ran."""
+    store, ledgers = pipeline.state, pipeline.mergers[entity].fields.ledgers
+    for keys in chunks(_all_keys(store, entity), 1000):
+        rows = store.rows.packed(state.merged_prefix(entity), keys)
+        edited = []
+        for key, row, stored in zip(keys, rows, store.maps([f"{entity}:{key}" for key in keys]), strict=True):
+            values = {name: value for name, value in read_published(row).values.items() if name not in ledgers}
+            if stored != values and comparable(stored, values) != values:
+                edited.append(key)
+        with pipeline.work() as work:
+            for record in work.records(entity, edited):
+                record.touch(())
+
+
+def _all_keys(store: state.State, entity: str) -> Iterator[str]:
+    """Of the records, and of the maps that the hub has not merged yet."""
+    yield from record_keys(store, entity)
+    for keys in chunks(filter(is_key, (name.partition(":")[2] for name in store.bucket.keys(f"{entity}:"))), 1000):
+        rows = store.rows.packed(state.merged_prefix(entity), keys)
+        yield from (key for key, row in zip(keys, rows, strict=True) if row is None)
+
+
+def compute_derived(pipeline: Pipeline) -> None:
+    """Each entity with `sql`, after those that it reads.  Raises QueryError."""
+    derived = {name: definition_of(entity).columns for name, entity in pipeline.config.entities.items() if entity.sql}
+    for name in filter(derived.__contains__, TopologicalSorter(derived).static_order()):
+        with closing(Derivation(pipeline, None, name, lambda: False)) as derivation:
+            query = fingerprint(pipeline.config.entities[name])
+            derivation.has_new_query = pipeline.state.rows.get(state.DERIVED + name, query) != query
+            derivation.load()
+            while (step := derivation.view.step()) is not None:
+                derivation.write(step)

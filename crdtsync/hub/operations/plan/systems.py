@@ -1,0 +1,131 @@
+"""The systems as a plan sees them: they cannot be written to, and the tables that a start would create are empty."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from crdtsync.hub import state
+from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.config.ids import holds_rows, id_columns
+from crdtsync.hub.connector import Connector, Event, Page, Write
+from crdtsync.hub.connectors import sql
+from crdtsync.hub.ids.reading import Reader
+from crdtsync.hub.operations.plan.local_ids import PlannedTables
+from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.tables.differences import Differences
+from crdtsync.hub.tables.keeper import Known
+from crdtsync.hub.tables.likeness import Likeness
+from crdtsync.hub.whole_rows import WholeRow
+
+
+class ReadOnly(Connector):
+    """Has only the methods of a connector that read.  Its records have the hub's keys."""
+
+    def __init__(
+        self, inner: Connector, tables: PlannedTables | None, translated: set[str], new_tables: set[str]
+    ) -> None:
+        """`translated` names the flows whose rows have local ids, and `new_tables` those that are not there yet."""
+        super().__init__(inner.system, inner.flows, inner.folder)
+        self.inner, self.tables, self._translated = inner, tables, translated
+        self._new_tables = new_tables
+
+    def can(self, method: str) -> bool:
+        return super().can(method) and self.inner.can(method)
+
+    def lists_records(self, flow: Flow) -> bool:
+        return self.inner.lists_records(flow)
+
+    def proves_absence(self, flow: Flow) -> bool:
+        return self.inner.proves_absence(flow)
+
+    def records_expire(self, flow: Flow) -> bool:
+        return self.inner.records_expire(flow)
+
+    def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
+        for page in () if flow.resource in self._new_tables else self.inner.scan(flow, position):
+            yield dataclasses.replace(page, events=self._with_keys(flow, page.events))
+
+    def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
+        return self._with_keys(flow, self.inner.fetch(flow, refs))
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        if self.tables is None or flow.name not in self._translated:
+            return self.inner.look_up(flow, writes)
+        keys = self.tables.with_ids(flow.resource, [write.key_data for write in writes])
+        known = [dataclasses.replace(write, key_data=key) for write, key in zip(writes, keys, strict=True) if key]
+        rows = iter(self.inner.look_up(flow, known) if known else ())
+        return [next(rows) if key else None for key in keys]
+
+    def close(self) -> None:
+        if self.tables is not None:
+            self.tables.close()
+        self.inner.close()
+
+    def _with_keys(self, flow: Flow, events: list[Event]) -> list[Event]:
+        return Reader(self.tables).present(events) if self.tables and flow.name in self._translated else events
+
+
+class Systems:
+    """One connector for each, which connects on first use."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline, self._config = pipeline, pipeline.config
+        self._connectors: dict[str, ReadOnly] = {}
+        self._new_tables: dict[str, set[str]] = {name: set() for name in pipeline.config.systems}
+
+    def __getitem__(self, name: str) -> ReadOnly:
+        if name not in self._connectors:
+            config, store = self._config, self._pipeline.state
+            inner, columns = connector_with_state(config, name, store), id_columns(config, name)
+            tables = PlannedTables(config, store, inner, self._tables_of) if columns else None
+            translated = {flow.name for flow in inner.flows if flow.resource in columns and holds_rows(config, flow)}
+            self._connectors[name] = ReadOnly(inner, tables, translated, self._new_tables[name])
+        return self._connectors[name]
+
+    def _tables_of(self, name: str) -> PlannedTables:
+        tables = self[name].tables
+        assert tables is not None
+        return tables
+
+    def disconnect(self, name: str) -> None:
+        """After a failure.  The system's other flows get a new connection."""
+        if (connector := self._connectors.pop(name, None)) is not None:
+            connector.close()
+
+    def close(self) -> None:
+        for name in list(self._connectors):
+            self.disconnect(name)
+
+    def plan_tables(self, name: str) -> Iterator[dict[str, Any]]:
+        """The tables that a start would create, or add columns to.  Flows then write the columns that they would."""
+        connector = self[name]
+        flows = [flow for flow in connector.flows if flow.outbound and not flow.dry_run]
+        for flow in flows if connector.inner.can("catalogue") else ():
+            if not (flow.table_like or flow.all_columns):
+                continue
+            table, likeness = connector.inner.catalogue().table(flow.resource), self._likeness(flow)
+            stored = self._pipeline.state.rows.get(state.TABLES + state.digest(flow.name, flow.resource), {})
+            known = msgspec.convert(stored, Known)
+            columns, added = [column.name for column in table.columns] if table else [], []
+            if table is None and flow.table_like:
+                self._new_tables[name].add(flow.resource)
+                added = [column.name for column in likeness.table().columns] if likeness else []
+            elif table is not None and likeness is not None and known.is_ours:
+                added = Differences(self._config, likeness, table, known.copied).lacking
+            if added:
+                yield {"table": flow.resource, "action": "change" if table else "create", "columns": added}
+            if (columns or added) and not (flow.map or sql.transforms_out(flow)):
+                self._pipeline.routes[flow.name].mapper.table_columns = frozenset(columns + added)
+
+    def _likeness(self, flow: Flow) -> Likeness | None:
+        """None without a model.  If that is missing, the flow that reads it says so."""
+        model_flow = self._config.model_of(flow) if flow.table_like else None
+        if model_flow is None:
+            return None
+        model = self[flow.table_like].inner.catalogue().table(model_flow.resource)
+        return Likeness(flow, model_flow, model) if model is not None and model.columns else None

@@ -1,0 +1,63 @@
+"""What waits for a person about a whole flow, in Chromium."""
+
+import pytest
+
+import crdtsync
+import crdtsync.hub
+from crdtsync.hub.operations import views
+from crdtsync.web.server import serve_http
+from tests.hub.plan.planning import Site
+from tests.hub.whole_databases.databases import SQLite, has
+from tests.web.console.tab import HOSTILE, Tab
+
+pytestmark = pytest.mark.long
+TABLE = "CREATE TABLE customer (id INTEGER PRIMARY KEY, city text)"
+ROWS = (
+    "WITH RECURSIVE n (id) AS (SELECT 1 UNION SELECT id + 1 FROM n WHERE id < 300) "
+    "INSERT INTO customer SELECT id, 'Rome' FROM n"
+)
+
+
+def test_the_overview_leads_to_the_rows_that_wait_and_to_their_answers(browser, tmp_path):
+    source, target, site = SQLite(tmp_path / "erp.db"), SQLite(tmp_path / "branch.db"), Site(tmp_path)
+    source.run(TABLE, ROWS)
+    hostile = HOSTILE[:28]
+    target.run(TABLE, "CREATE TABLE note (id INTEGER PRIMARY KEY, customer int REFERENCES customer ON DELETE CASCADE)")
+    target.run(f"INSERT INTO customer VALUES (1, '{hostile}'), (2, 'Oslo'), (300, 'Rome')")
+    target.run("INSERT INTO note VALUES (1, 300)")
+    site.init(source, target)
+    with (
+        crdtsync.open(None) as node,
+        crdtsync.hub.run(node, site.file) as running,
+        serve_http(node, "127.0.0.1:0", hub=running) as server,
+        browser.new_context(reduced_motion="reduce") as context,
+    ):
+        tab = Tab(context.new_page())
+        tab.page.goto(server.url)
+        tab.see("branch has rows of its own", within="[data-key='Waiting for a decision']")
+        tab.click("Review existing rows in branch.customer")
+        tab.see(hostile, "2: city 'Oslo' becomes 'Rome'", within="[data-key='Rows that wait']")
+        tab.see("Why the hub asks", "Leave these rows as they are")
+        assert not tab.page.locator("main img, main [name=always]").count()
+        tab.page.get_by_label("Overwrite these rows").check()
+        tab.page.get_by_label("Reason").fill("An old copy")
+        tab.click("Resolve", "button")
+        has(target, "SELECT city, count(*) FROM customer GROUP BY city", [("Rome", 300)])
+
+        source.run("DELETE FROM customer WHERE id > 100")
+        tab.page.goto(server.url)
+        tab.click("Review deletions in erp.customer")
+        tab.see("200", "cascade", "note", within="[data-key='Rows that wait']")
+        always = tab.page.get_by_label("Always choose erp")
+        always.check()
+        tab.page.get_by_label("Keep the records").check()
+        assert not always.is_checked()
+        always.check()
+        tab.page.set_viewport_size({"width": 390, "height": 800})
+        assert not tab.cut_off()
+        tab.page.get_by_label("Reason").fill("The nightly clean-up")
+        tab.click("Resolve", "button")
+        has(target, "SELECT count(*) FROM customer", [(100,)])
+        answer = next(views.conflict_log(running.pipeline.state, status="resolved"))
+        assert (answer["winner"], answer["is_always"]) == ("erp", True)
+        assert not tab.errors
