@@ -1,4 +1,4 @@
-"""Lists the changes of a record, or of a system, from the change log."""
+"""Lists the changes of a record, or of a system, from the change log, with the rows that the hub has destroyed."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from collections import deque
 from collections.abc import Iterator
 from functools import cache, partial
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
+from crdtsync.hub.kept import pages
 from crdtsync.hub.logs import undo_log
 from crdtsync.hub.logs.change_log import ChangeLog, Entry
 from crdtsync.hub.merge.policies import UNDO
+from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import instant, shown
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
@@ -23,6 +25,12 @@ from crdtsync.hub.state import State
 Row = dict[str, Any]
 
 
+class _Kept(NamedTuple):
+    committed: float
+    page: pages.Page
+    entry: pages.Entry
+
+
 def history(store: State, selection: Selection, *, limit: int = 0, offset: int = 0, as_of: float = math.inf) -> Row:
     """The latest `limit` of the selected changes, or all, newest first.
 
@@ -30,22 +38,31 @@ def history(store: State, selection: Selection, *, limit: int = 0, offset: int =
     Returns `changes`, the `total` that match, and `complete_since`: the time before which the log has lost changes, or
     None if that does not concern the selection.  A change's `fields` are None if the log does not have its values.
     A record is followed back through its renames; `other_key` is the key that it came from, or for `vacate` went to.
+    The kinds `removed` and `overwritten` are rows that the hub has destroyed in `system` without a change of their
+    record.  Those have the id under which they are kept, no `fields`, a `table`, a `cause` and a `cascade`.
     """
     hub, selection = checked(store, selection)
     log, entities = ChangeLog(store), entities_of(hub, selection)
-    latest: deque[Entry] = deque(maxlen=offset + limit if limit else None)
-    total, begins_with_creation = 0, False
-    logs = [_entries(log, entity, selection) for entity in entities]
-    for number, entry in enumerate(heapq.merge(*logs, key=lambda entry: entry.committed)):
-        begins_with_creation |= bool(selection.key) and number == 0 and entry.change.kind == "create"
-        if entry.committed <= as_of and selection.matches(entry):
+    latest: deque[Entry | _Kept] = deque(maxlen=offset + limit if limit else None)
+    total, first = 0, None
+    logs: list[Iterator[Entry | _Kept]] = [_entries(log, entity, selection) for entity in entities]
+    logs.append(
+        _Kept(name.time, page, each) for name, page, kept in undo_kept.selected(store, selection) for each in kept
+    )
+    for entry in heapq.merge(*logs, key=lambda entry: entry.committed):
+        first = first or (None if isinstance(entry, _Kept) else entry)
+        if entry.committed <= as_of and (isinstance(entry, _Kept) or selection.matches(entry)):
             latest.append(entry)
             total += 1
     start, requests = max(map(log.start, entities), default=0), cache(partial(undo_log.request, store))
     changes = []
     for entry in islice(reversed(latest), offset, None):
+        if isinstance(entry, _Kept):
+            changes.append(_kept_row(*entry))
+            continue
         request = requests(entry.change.correlation) if entry.change.system == UNDO else None
         changes.append(_row(hub, selection, entry, request))
+    begins_with_creation = bool(selection.key) and first is not None and first.change.kind == "create"
     complete = begins_with_creation or selection.since > start
     return {"changes": changes, "total": total, "complete_since": None if complete else instant(start)}
 
@@ -80,6 +97,23 @@ def _row(hub: Description, selection: Selection, entry: Entry, request: undo_log
         "amount": movement.amount if movement else None,
         "by": request.by if request else "",
         "reason": request.reason if request else "",
+    }
+
+
+def _kept_row(time: float, page: pages.Page, entry: pages.Entry) -> Row:
+    return {
+        **dict.fromkeys(("other_key", "transaction", "correlation", "by", "reason"), ""),
+        "id": page.id,
+        "entity": page.entity,
+        "key": entry.key,
+        "kind": "removed" if entry.is_deletion else "overwritten",
+        "time": instant(time),
+        "system": page.system,
+        "fields": [],
+        "amount": None,
+        "table": page.table,
+        "cause": page.cause,
+        "cascade": entry.cascade,
     }
 
 

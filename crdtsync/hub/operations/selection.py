@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.inbound.arrivals import CLOCK_AHEAD_MAX
+from crdtsync.hub.kept import pages
 from crdtsync.hub.logs.change_log import Entry
 from crdtsync.hub.merge.policies import RESOLUTION, UNDO
 from crdtsync.hub.operations.description import Description, describe
@@ -23,7 +24,7 @@ from crdtsync.hub.state import State
 class Selection(Struct, frozen=True, kw_only=True):
     """A change has to match all that is set.  Times are seconds since 1970, and mean a change's time in its system."""
 
-    change: str = ""  # the id of a change, or of an undo for all that it changed
+    change: str = ""  # the id of a change, of an undo for all that it changed, or of kept rows
     system: str = ""
     entity: str = ""
     key: str = ""  # `entity:key`, or a key that only one entity has
@@ -88,9 +89,22 @@ def checked(store: State, selection: Selection) -> tuple[Description, Selection]
         raise NotFound(f"The hub has no system {selection.system!r}.", hint=f"Changes are by: {', '.join(systems)}.")
     if selection.key:
         name, entity = selection.key, selection.entity
-        record = locate(Work(store), hub, f"{entity}:{name.removeprefix(entity + ':')}" if entity else name)
-        selection = replace(selection, entity=record.entity, key=record.key)
+        entity, key = _located(store, hub, f"{entity}:{name.removeprefix(entity + ':')}" if entity else name)
+        selection = replace(selection, entity=entity, key=key)
     return hub, selection
+
+
+def _located(store: State, hub: Description, name: str) -> tuple[str, str]:
+    """(entity, key).  The hub can have destroyed a row whose key no record has."""
+    try:
+        record = locate(Work(store), hub, name)
+    except NotFound:
+        for _, page in pages.load_all(store, (each for each in pages.names(store) if not each.follows)):
+            key = name.removeprefix(f"{page.entity}:")
+            if any(entry.key == key for entry in page.entries):
+                return page.entity, key
+        raise
+    return record.entity, record.key
 
 
 def entities_of(hub: Description, selection: Selection) -> list[str]:

@@ -20,13 +20,16 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
+from msgspec import to_builtins
 from msgspec.structs import asdict, replace
 
 from crdtsync.hub import codec, state
+from crdtsync.hub.kept import jobs
 from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.logs.change_log import ChangeLog, Entry
 from crdtsync.hub.logs.undo_log import Counts, Request, Skipped, Step
 from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.history import field_change
@@ -35,6 +38,7 @@ from crdtsync.hub.operations.reversal import Reversal, Rules
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
 from crdtsync.hub.operations.undo_changes import ChangesByRecord
 from crdtsync.hub.operations.undo_inserts import Inserts
+from crdtsync.hub.operations.undo_kept import KeptRows, is_id
 from crdtsync.hub.operations.undo_notes import notes_on
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import read_merged
@@ -43,6 +47,7 @@ from crdtsync.hub.state import ROW_BYTES_MAX, State
 Row = dict[str, Any]
 PART_STEPS = 100  # records and movements that the hub handles at a time, under its lock
 PART_BYTES = 200_000
+ROWS_SECONDS = 5  # for which `execute` awaits the kept rows of restored records, which depend on their flows
 RETENTION_HINT = "`changes` and `changes_bytes_max` in [hub.retention] say how much the change log keeps."
 BLANK_LINE = dict.fromkeys(("entity", "key", "action", "field", "reason"), "") | dict.fromkeys(("old", "new", "amount"))
 SCHEMA = """
@@ -61,27 +66,31 @@ class Plan:
         self.renames: dict[str, str] = {}  # by entity, `ChangeLog.renames` before the log was read
         self._store, self._hub, self._db = store, hub, db
         self._inserts = Inserts(store, db, selection.committed_since)
+        self.kept = KeptRows(store, hub, db)
         self._touched: dict[str, set[str]] = {}  # by entity, the fields that the steps change
         self._reasons: Counter[str] = Counter()  # for leaving things alone
 
     @property
     def is_empty(self) -> bool:
-        return not self._touched
+        return not self._touched and self.kept.is_empty
 
     def preview(self, limit: int) -> Row:
         """Its numbers, up to `limit` of its `steps` and of what is `left_alone` (0: all), and `notes` on its reach.
 
+        `kept` has an `Effect` for each table that gets kept rows back.
         Give `as_of` to `plan` to select the same changes again.
         """
         steps, left_alone = self.lines(), self.lines(skipped=True)
+        kept = self.kept.effects()
         return {
             "changes": self.changes,
             **asdict(self.counts),
             "steps": list(islice(steps, limit or None)),
             "left_alone": list(islice(left_alone, limit or None)),
+            "kept": to_builtins(kept),
             "truncated": any(steps) or any(left_alone),
             "reasons": dict(self._reasons.most_common(10)),
-            "notes": notes_on(self._store, self._hub, self.selection, self._touched, self.counts),
+            "notes": notes_on(self._store, self._hub, self.selection, self._touched, self.counts, kept),
             "as_of": self.as_of,
         }
 
@@ -120,6 +129,12 @@ class Plan:
         if packed:
             self._add_part(entity, packed)
 
+    def add_kept(self, as_of: float) -> None:
+        """Call it after the entities."""
+        self.kept.add_selected(self.selection, as_of, self._skip)
+        self.kept.add_revived()
+        self.changes, self.as_of = self.changes + self.kept.selected, max(self.as_of, self.kept.as_of)
+
     def _add_part(self, entity: str, packed: list[bytes]) -> None:
         self._db.execute("INSERT INTO parts VALUES (?, ?)", (entity, undo_log.compress_steps(packed)))
 
@@ -138,14 +153,20 @@ class Plan:
         reversal = Reversal(rules, key, merged, partial(self._skip, entity, key))
         if changes.has_displaced(key):
             self._skip(entity, key, "", "another record has its key now")
+        last = None  # of the selected changes
         for entry, selected in changes.of(key):
             reversal.take(entry, selected)
+            last = entry if selected else last
 
         def counted_at(name: str) -> float:
             counted = self._store.bucket.map(f"{entity}:{key}").ledger(name).counted_at
             return counted.timestamp() if counted else 0
 
-        return reversal.step(counted_at)
+        step = reversal.step(counted_at)
+        if step is not None and last is not None and step.action != "delete":  # an update may have left a `where`
+            version = last.change.version if step.action == "restore" else step.version
+            self.kept.note_revived(entity, key, version, last.committed)
+        return step
 
     def _fits_queue(self, entity: str, step: Step) -> bool:
         packed = codec.pack(replace(step, movements=[]))
@@ -205,6 +226,10 @@ def plan(store: State, selection: Selection, *, as_of: float = math.inf) -> Iter
         made = Plan(store, hub, selection, db)
         for entity in entities:
             made.add_entity(entity, _entries(log, entity, selection, since, key), as_of)
+        made.add_kept(as_of)
+        if is_id(selection.change) and not made.kept.selected:
+            hint = f"`crdtsync hub history` lists the ids. They may also have expired: {RETENTION_HINT}"
+            raise NotFound(f"The hub keeps no such rows under {selection.change!r:.80}.", hint=hint)
         _check_reach(store, log, entities, selection)  # afterwards, since retention goes on meanwhile
         yield made
 
@@ -212,8 +237,10 @@ def plan(store: State, selection: Selection, *, as_of: float = math.inf) -> Iter
 def _scope(store: State, hub: Description, log: ChangeLog, selection: Selection) -> tuple[list[str], float, str]:
     """(entities, first commit time, key or "") of the part of the log that has the selected changes."""
     id = selection.change
+    if is_id(id):
+        return [], 0, ""
     edited = [entity for entity in entities_of(hub, selection) if not hub.entities[entity].sql]
-    if selection.entity and not edited:
+    if selection.entity and not edited and not any(entries for *_, entries in undo_kept.selected(store, selection)):
         raise Rejected(f"{selection.entity} is derived.", hint="Undo the change of its sources, and it follows.")
     if not id or (id.startswith(undo_log.ID_PREFIX) and is_key(id) and undo_log.request(store, id)):
         return edited, selection.committed_since, ""
@@ -267,6 +294,8 @@ def execute(
     parts = sum(1 for _ in made.parts())
     request = Request(time.time(), by[:200], reason[:2000], made.selection.in_words(), parts)
     store.rows.put(undo_log.REQUESTS + id, request)
+    made.kept.add_revived()
+    made.kept.queue(id)  # before the steps, so that a flow finds the rows of a record that it creates again
     for number, (entity, steps) in enumerate(made.parts()):
         part = {"undo": id, "part": number, "entity": entity, "steps": steps, "renames": made.renames[entity]}
         queues.put(store, queues.MERGE, part, PART_STEPS)
@@ -276,22 +305,34 @@ def execute(
         progress(now := status(store, id))
         return bool(now["status"] == "done")
 
-    wait_until(is_done, time.monotonic() + wait)
+    deadline = time.monotonic() + wait
+    if wait_until(is_done, deadline):
+        wait_until(lambda: not status(store, id)["rows_wait"], min(deadline, time.monotonic() + ROWS_SECONDS))
     return status(store, id)
 
 
 def status(store: State, id: str) -> Row:
-    """An undo that is `queued` or `done`, with what the hub has changed so far and has left alone beyond the plan."""
+    """An undo that is `queued` or `done`, with what the hub has changed so far and has left alone beyond the plan.
+
+    `put_back` counts kept rows, and `cascaded` those of their cascades.  `rows_wait` if some have yet to be put back.
+    Those of restored records can do so after it is done, like the flows' writes.
+    """
     request = undo_log.request(store, id) if is_key(id) else None
     if request is None:
         raise NotFound(f"There is no undo {id!r:.80}.")
-    outcome = undo_log.outcome(store, id)
+    waiting = [job for job in jobs.waiting(store) if job.undo == id]
+    outcome, rows = undo_log.outcome(store, id), jobs.outcome(store, id)
+    is_done = outcome.parts >= request.parts and all(job.page.follows for job in waiting)
+    outcome.counts.skipped += rows.skipped
     return {
         "id": id,
-        "status": "done" if outcome.parts >= request.parts else "queued",
+        "status": "done" if is_done else "queued",
         **asdict(request),
         "time": instant(request.time),
         "parts_done": outcome.parts,
         **asdict(outcome.counts),
-        "left_alone": [_skip_line(skipped) for skipped in outcome.skipped],
+        "put_back": rows.rows,
+        "cascaded": rows.cascaded,
+        "rows_wait": bool(waiting),
+        "left_alone": [_skip_line(skipped) for skipped in (*outcome.skipped, *rows.listed)],
     }

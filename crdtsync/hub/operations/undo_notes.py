@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from crdtsync.hub import state
+from crdtsync.hub.effects import Effect
 from crdtsync.hub.logs.undo_log import Counts
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.selection import Selection
@@ -13,9 +14,14 @@ from crdtsync.hub.state import State
 
 
 def notes_on(
-    store: State, hub: Description, selection: Selection, touched: Mapping[str, set[str]], counts: Counts
+    store: State,
+    hub: Description,
+    selection: Selection,
+    touched: Mapping[str, set[str]],
+    counts: Counts,
+    kept: Sequence[Effect],
 ) -> list[str]:
-    """`touched` has, by entity, the fields that the undo changes."""
+    """`touched` has, by entity, the fields that the undo changes.  `kept` are the rows that it puts back."""
     notes: list[str] = []
     for entity, fields in touched.items():
         writers = hub.writers(entity)
@@ -33,8 +39,27 @@ def notes_on(
             f"does not cover them. See: crdtsync hub conflicts list --system {selection.system}"
         )
     if counts.restored:
-        notes.append("A restored record gets only its mapped fields back.")
-    return list(dict.fromkeys(notes))
+        notes.append(
+            "Where the hub has deleted a record's row and kept it, the row comes back whole, with its cascade. "
+            "Elsewhere, as in the system where it was deleted, it is created from the mapped fields."
+        )
+    if counts.deleted:
+        notes.append(
+            "If foreign keys would delete or change other rows with a deleted record, that deletion waits in a "
+            "conflict that names their tables. See: crdtsync hub conflicts list"
+        )
+    return list(dict.fromkeys([*notes, *_on_kept_rows(store, hub, kept)]))
+
+
+def _on_kept_rows(store: State, hub: Description, kept: Sequence[Effect]) -> Iterator[str]:
+    for effect in kept:
+        flows = [
+            flow for flow in hub.flows if (flow.system, flow.resource or flow.entity) == (effect.system, effect.table)
+        ]
+        for flow in (flow for flow in flows if flow.outbound and store.rows.get(state.PAUSED + flow.name)):
+            yield f"The flow {flow.name} is paused, and its rows come back once it is resumed."
+        if (effect.is_cascade or effect.action == "change") and any(flow.inbound for flow in flows):
+            yield f"The hub reads {effect.table} from {effect.system}, so the other systems get those rows too."
 
 
 def _unwritten(

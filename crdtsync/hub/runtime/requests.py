@@ -6,8 +6,12 @@ import logging
 import time
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.hub import state
 from crdtsync.hub.edits import overlaps
+from crdtsync.hub.gate.claims import Claims
+from crdtsync.hub.kept import erasure
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import change_starts
 from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
@@ -78,6 +82,8 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     rows.put(change_starts.ERASURES + entity, state.unique_id())
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
         rows.delete_all([prefix + id for id, row in rows.items(prefix) if _is_about(row, entity, key, keys)])
+    _erase_examples(pipeline, entity, keys)
+    erasure.erase(pipeline, entity, keys)
     names = [f"{entity}:{each}" for each in keys]
     for name in names:
         pipeline.event_log.erase(name)
@@ -100,6 +106,22 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     for name in names:
         pieces.erase(pipeline, name)
     log.info("Erased a record of %s", entity)
+
+
+def _erase_examples(pipeline: Pipeline, entity: str, keys: set[str]) -> None:
+    """Those with which questions about a flow show a record.  Each begins with its key."""
+    rows, starts = pipeline.state.rows, tuple(f"{key}: " for key in keys)
+    for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS):
+        for id, row in list(rows.items(prefix)):
+            effects = [
+                effect | {"examples": [each for each in effect["examples"] if not f"{each}: ".startswith(starts)]}
+                for effect in (row.get("effects", ()) if row["entity"] == entity else ())
+            ]
+            if effects and effects != row["effects"]:
+                rows.put(prefix + id, row | {"effects": effects})
+    for flow in (flow for flow in pipeline.config.flows if flow.entity == entity and flow.outbound):
+        claims = Claims(pipeline.state, flow)
+        claims.put({key: replace(claim, example="") for key, claim in claims.of(list(keys)).items() if claim.example})
 
 
 def _is_about(row: dict[str, Any], entity: str, key: str, former_keys: set[str]) -> bool:

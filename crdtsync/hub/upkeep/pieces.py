@@ -13,6 +13,7 @@ from typing import NamedTuple
 import zstandard
 
 from crdtsync.hub import codec, state
+from crdtsync.hub.kept import pages as kept_pages
 from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.logs.change_log import LogPage
 from crdtsync.hub.operations.reading import chunks
@@ -87,7 +88,7 @@ def _remove(pipeline: Pipeline, may_go: Callable[[Head], bool], stopping: Callab
 def _find_uses(store: State, stopping: Callable[[], bool]) -> _Uses:
     """The queues come last, because an operator's replay moves a reference there from a dead letter."""
     uses = _Uses(set(), {})
-    for rows, prefix in ((store.rows, state.ROOT), (store.logs, state.QUEUES)):
+    for rows, prefix in ((store.rows, state.ROOT), (store.logs, kept_pages.PAGES), (store.logs, state.QUEUES)):
         for key, row in _rows_with_values(rows, prefix):
             if stopping():
                 return uses

@@ -9,6 +9,7 @@ from operator import itemgetter
 from typing import Any
 
 from crdtsync.hub import state
+from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.logs import cursors, metrics, undo_log
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.pipeline import Pipeline
@@ -33,6 +34,7 @@ class Retainer:
             self._events: min(keep.events / 10, 60),
             self._changes: min(keep.changes / 10, 5),
             self._undos: min(keep.changes / 10, 3600),
+            self._kept_rows: min(keep.changes / 10, 60),
             self._metrics: min(keep.metrics / 10, 3600),
             self._conflicts: min(keep.conflicts / 10, 3600),
             self._movements: min(keep.movements / 10, 6 * 3600),
@@ -74,6 +76,21 @@ class Retainer:
     def _undos(self, worker: Worker) -> None:
         for prefix in (undo_log.REQUESTS, undo_log.OUTCOMES):
             self._expire(worker, prefix, undo_log.time_of, time.time() - self._keep.changes)
+        jobs.expire(self._store, time.time() - self._keep.changes)
+
+    def _kept_rows(self, worker: Worker) -> None:
+        cutoff = time.time() - self._keep.changes
+        expired = pages.expired(self._store, cutoff, self._keep.changes_bytes_max)
+        if any(name.time >= cutoff and not name.follows for name in expired):
+            log.warning(
+                "Rows that the hub has overwritten or deleted on its own initiative are dropped early, so an undo "
+                "cannot put them back. Raise changes_bytes_max in [hub.retention] to keep more."
+            )
+        for some in chunks(expired, SLICE):
+            with self._pipeline.lock:  # as for the change log
+                pages.remove(self._store, some)
+            if worker.stopping:
+                return
 
     def _metrics(self, worker: Worker) -> None:
         logs, cutoff = self._store.logs, time.time() - self._keep.metrics - 60

@@ -18,7 +18,7 @@ from crdtsync.web.routing import Routes
 if TYPE_CHECKING:
     from crdtsync.hub.operations.selection import Selection
 
-Change = Annotated[str, Meta(description="The id of a change, or of an earlier undo.")]
+Change = Annotated[str, Meta(description="The id of a change, of kept rows, or of an earlier undo.")]
 Key = Annotated[str, Meta(description="`entity:key`, or a key that only one entity has.")]
 AsOf = Annotated[float, Meta(description="The `as_of` of a plan. Changes that came after that plan are not undone.")]
 

@@ -10,6 +10,7 @@ import crdtsync.hub
 from crdtsync.hub import codec
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Write
+from tests.hub.kept.support import child
 
 
 @pytest.fixture
@@ -62,10 +63,6 @@ def statuses(connector, flow, contents):
 
 
 OK = {("ok", "")}
-
-
-def child(columns, parent, action="CASCADE"):
-    return f"FOREIGN KEY ({columns}) REFERENCES {parent} ON DELETE {action}"
 
 
 def test_a_cascade_is_counted_and_comes_back(db, connect):

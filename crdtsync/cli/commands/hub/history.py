@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
 VALUE_MAX = 40  # characters of a value in a table
 HISTORY_COLUMNS = ("id", "time", "system", "record", "kind", "field", "old", "new", "transaction")
+KEPT_COLUMNS = ("system", "table", "put_back", "rows", "examples")
 PLAN_COLUMNS = ("record", "action", "field", "now", "after_the_undo")
 
 
@@ -82,7 +83,8 @@ def history(store: State, output: str, limit: int | None, **filters: Any) -> Non
     """List the changes of a record with their old and new values, newest first.
 
     KEY is ENTITY:KEY, such as product:A-1, or a key that only one entity has. Without it, the changes of all records
-    are listed. `hub undo` takes the ids, and the same filters.
+    are listed. So are the rows that the hub has overwritten or removed on its own initiative, under the id by which it
+    keeps them. `hub undo` takes the ids, and the same filters.
     """
     from crdtsync.hub.operations.history import history as read_history
 
@@ -108,7 +110,11 @@ def _history_lines(changes: Iterable[Row]) -> Iterator[Row]:
         head = change | {"record": f"{change['entity']}:{change['key']}"}
         if change["amount"] is not None:
             head["kind"] = f"{change['kind']} {change['amount']:+,}"
-        if change["other_key"]:
+        if "cause" in change:
+            cascade = sum(change["cascade"].values())
+            head["kind"] = f"{change['kind']} ({change['cause']})"
+            yield head | {"field": f"(with {plural(cascade, 'row')} of its cascade)" if cascade else None}
+        elif change["other_key"]:
             old, new = change["other_key"], change["key"]
             old, new = (old, new) if change["kind"] == "rename" else (new, old)
             yield head | {"kind": "rename", "field": "(key)", "old": _short(old), "new": _short(new)}
@@ -146,9 +152,10 @@ def undo(
 ) -> int:
     """Revert one change, or all that a system did: --system erp --since 2h.
 
-    ID is a change from `hub history`, or an earlier undo. It shows its plan and asks. Fields get their old values in
-    every system, movements are reversed, deleted records are restored and created ones deleted. Whatever was edited
-    since is left alone. The exit code is 3 if the hub has not finished in time.
+    ID is from `hub history`, or an earlier undo. It shows its plan and asks. Fields get their old values in every
+    system, movements are reversed, deleted records are restored and created ones deleted. Rows that the hub has
+    deleted or overwritten are put back whole, with their cascades. Whatever was edited since is left alone. The exit
+    code is 3 if the hub has not finished in time.
     """
     from crdtsync.hub.operations import undo as operations
 
@@ -183,6 +190,12 @@ def _execute(store: State, plan: Plan, by: str, reason: str, wait: float) -> Row
 
 
 def _totals(counts: Row) -> str:
+    """Of a plan, or of an undo."""
+    rows = sum(each["rows"] for each in counts["kept"]) if "kept" in counts else counts["put_back"] + counts["cascaded"]
+    return ", ".join(filter(None, [_record_totals(counts), f"{plural(rows, 'row')} put back" if rows else ""]))
+
+
+def _record_totals(counts: Row) -> str:
     parts = {
         "fields": f"{plural(counts['fields'], 'field')} reverted",
         "movements": f"{plural(counts['movements'], 'movement')} reversed",
@@ -198,6 +211,8 @@ def _plan_lines(plan: Row) -> Iterator[str]:
     for rows, columns in ((plan["steps"], PLAN_COLUMNS), (plan["left_alone"], ("record", "field", "left_alone"))):
         if rows:
             yield from chain(lines_of(map(_plan_cells, rows), columns), [""])
+    if plan["kept"]:
+        yield from chain(lines_of(map(_kept_cells, plan["kept"]), KEPT_COLUMNS), [""])
     if plan["truncated"]:
         yield "These are the first lines. Pass --limit 0 for all."
     if plan["changes"]:
@@ -217,14 +232,21 @@ def _plan_cells(line: Row) -> Row:
     return cells
 
 
+def _kept_cells(effect: Row) -> Row:
+    kind = "cascade" if effect["is_cascade"] else "deleted" if effect["action"] == "create" else "overwritten"
+    return effect | {"put_back": kind, "rows": f"{effect['rows']:,}", "examples": ", ".join(effect["examples"])}
+
+
 def _outcome_lines(outcome: Row, limit: int) -> Iterator[str]:
     if outcome["status"] == "done":
         yield f"Done: {_totals(outcome) or 'nothing changed'}. The flows deliver that now."
+        if outcome["rows_wait"]:
+            yield "Kept rows follow once their flows have created the records. The hub's log reports on them."
     else:
         yield f"{outcome['id']} is queued, and the hub has not finished it yet. See: crdtsync hub status"
     if outcome["skipped"]:
         yield f"Left alone since the plan was made: {outcome['skipped']:,}."
         rows = map(_plan_cells, islice(outcome["left_alone"], limit or None))
         yield from lines_of(rows, ("record", "field", "left_alone"))
-    if _totals(outcome) or outcome["status"] != "done":
+    if _record_totals(outcome) or outcome["parts_done"] < outcome["parts"]:
         yield f"To take it back: crdtsync hub undo {outcome['id']}"

@@ -35,18 +35,24 @@ export async function timeline(key, version, { bucket, cursor }, mayUndo) {
 function entry(change, bucket, mayUndo) {
   const { id, kind, system, time, fields, amount, by, reason } = change;
   const more = (fields?.length ?? 0) - FIELDS_SHOWN;
-  const undoable = mayUndo && fields?.length > 0;
+  const undoable = mayUndo && (fields?.length > 0 || Boolean(change.cause));
   return h("li", { "data-key": id, class: system === "undo" ? "undo" : kind },
     h("div.when", h("time", time ? timestamp(time) : ""), h("strong", system),
       badge(amount == null ? (KINDS[kind] ?? kind) : `${kind} ${signed(amount)}`, "")),
     h("div.what",
       fields ? fields.slice(0, FIELDS_SHOWN).map((field) => difference(field, kind)) : kind !== "erase" && h("p.muted", "Its values are not kept."),
+      change.cause && h("p", keptRow(change)),
       change.other_key && h("p", kind === "rename" ? "From " : "To ", recordLink(`${change.entity}:${change.other_key}`, bucket)),
       more > 0 && h("p.muted", `And ${count(more, "more field")}.`),
       by && h("p.muted", `By ${by}`, reason && `: ${reason}`),
       h("p.muted.source", change.transaction && `Transaction ${change.transaction} · `,
-        system === "undo" ? h("span.mono", change.correlation) : correlationLink(change.correlation, bucket))),
-    undoable && h("button.small", { onclick: action(() => undo(id, bucket)), "aria-label": `Undo change ${id}` }, "Undo"));
+        system === "undo" || change.cause ? h("span.mono", change.correlation || id) : correlationLink(change.correlation, bucket))),
+    undoable && h("button.small", { onclick: action(() => undo(change, bucket)), "aria-label": `Undo change ${id}` }, "Undo"));
+}
+
+function keptRow({ table, cause, cascade }) {
+  const rows = Object.values(cascade).reduce((sum, each) => sum + each, 0);
+  return `The hub has kept its row of ${table}${rows ? `, with ${count(rows, "row")} of its cascade` : ""}. Cause: ${cause}.`;
 }
 
 function signed(amount) {
@@ -69,19 +75,24 @@ function step(line) {
   return line.action === "restore" ? h("p", "The record is restored.") : notice("bad", "The record is deleted in every system.");
 }
 
+function putBack({ system, table, rows, is_cascade }) {
+  return h("p", `${system} gets ${count(rows, "row")} of ${table} back${is_cascade ? ", from the cascade" : ""}.`);
+}
+
 function leftAlone({ field, reason }) {
   return `${field || "The record"} is left alone: ${reason}.`;
 }
 
-async function undo(change, bucket) {
-  const plan = await get("hub/undo", { change, bucket });
+async function undo({ id, entity, key, cause }, bucket) {
+  const selection = cause ? { change: id, entity, key } : { change: id }; // many kept rows share an id
+  const plan = await get("hub/undo", { ...selection, bucket });
   const warnings = [...plan.left_alone.map(leftAlone), ...plan.notes];
-  if (!plan.steps.length) return toast("warn", ["There is nothing to undo.", ...warnings].join(" "));
+  if (!plan.steps.length && !plan.kept.length) return toast("warn", ["There is nothing to undo.", ...warnings].join(" "));
   const reason = h("input", { name: "reason", maxlength: 2000, placeholder: "Optional", autocomplete: "off" });
-  const details = h("div.plan", plan.steps.map(step), warnings.length > 0 && notice("warn", warnings.map((text) => h("p", text))),
+  const details = h("div.plan", plan.steps.map(step), plan.kept.map(putBack), warnings.length > 0 && notice("warn", warnings.map((text) => h("p", text))),
     h("label.field", h("span.label", "Reason"), reason));
   if (!(await confirm("Undo this change?", "The hub does this in every system that it writes to:", "Undo", details))) return;
-  const { plan: last, undo: outcome } = await post("hub/undo", { change, reason: reason.value }, { bucket });
+  const { plan: last, undo: outcome } = await post("hub/undo", { ...selection, reason: reason.value }, { bucket });
   if (outcome?.status === "queued") return toast("warn", "The undo is stored. The hub has not carried it out yet.");
   const since = [...last.left_alone, ...(outcome?.left_alone ?? [])].map(leftAlone).filter((text) => !warnings.includes(text));
   if (outcome && !since.length) return toast("good", "The change is undone.");
