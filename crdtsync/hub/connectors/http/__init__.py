@@ -13,7 +13,8 @@ from crdtsync.hub.connectors.http.poller import Poller
 from crdtsync.hub.connectors.http.receiver import Receiver
 from crdtsync.hub.connectors.http.sender import send
 from crdtsync.hub.connectors.http.settings import HttpOptions, HttpSettings
-from crdtsync.hub.connectors.httpclient import HttpClient
+from crdtsync.hub.connectors.httpclient import HttpClient, without_secrets
+from crdtsync.hub.identities import Identity
 from crdtsync.hub.spec import Flow
 
 
@@ -43,7 +44,7 @@ class Http(Connector):
     def can(self, method: str) -> bool:
         if method == "receive":
             return self.receiver.gate.configured
-        return bool(self.polled) if method in ("poll", "scan") else super().can(method)
+        return bool(self.polled) if method in ("poll", "scan", "identity") else super().can(method)
 
     def validate(self) -> list[Problem]:
         found = messages.broker_problems(self.flows, "topic") if self.settings.dapr_pubsub else []
@@ -80,6 +81,10 @@ class Http(Connector):
             message = "The receiver cannot authenticate these requests. Set signing_secret or token."
             found += [Problem(message, flow, "system", warning=True) for flow in self.flows if flow.outbound]
         return found
+
+    def identity(self) -> Identity:
+        """An API has no common way to say who it is, so only a change of its address shows."""
+        return Identity({}, without_secrets(self.settings.url).rstrip("/"))
 
     def receive(self, request: Request) -> Receipt:
         return self.receiver.receive(request)

@@ -11,6 +11,8 @@ It imports only the public names of `crdtsync.hub`, as a connector in another pa
 | `values`   | values to properties, and back                       |
 | `writer`   | writes a batch of records                            |
 | `scanning` | reads the records back                               |
+| `identity` | the database's id, and the hubs' marks               |
+| `whole_rows` | nodes and others' relationships before a write, and putting them back |
 """
 
 from __future__ import annotations
@@ -20,8 +22,8 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Any, ClassVar
 
-from crdtsync.hub import Connector, Flow, Page, Problem, Result, Write
-from crdtsync.hub.connectors.neo4j import cypher, model, scanning, writer
+from crdtsync.hub import CascadedRows, Connector, Flow, Identity, Mark, Page, Problem, Result, WholeRow, Write
+from crdtsync.hub.connectors.neo4j import cypher, identity, model, scanning, whole_rows, writer
 from crdtsync.hub.connectors.neo4j.server import Server, Statement
 from crdtsync.hub.connectors.neo4j.settings import Neo4jOptions, Neo4jSettings
 
@@ -30,6 +32,7 @@ class Neo4j(Connector):
     Settings = Neo4jSettings
     Options = Neo4jOptions
     scans_cheaply = True
+    keeps_only_copies = True
 
     # By system.  Its flows take turns: a parent and its child in two open transactions would not see each other.
     _turns: ClassVar[dict[str, threading.Lock]] = {}
@@ -43,6 +46,10 @@ class Neo4j(Connector):
     def _graph(self) -> model.Graph:
         return model.Graph(self.flows)
 
+    @property
+    def _turn(self) -> threading.Lock:
+        return self._turns.setdefault(self.system.name, threading.Lock())
+
     def validate(self) -> list[Problem]:
         return list(model.problems(self.flows))
 
@@ -50,13 +57,32 @@ class Neo4j(Connector):
         self._server.run([Statement("RETURN 1")])
         return []
 
+    def identity(self) -> Identity:
+        return identity.identity(self._server, self.settings, self._graph)
+
+    def leave_mark(self, mark: Mark) -> bool:
+        with self._turn:
+            return identity.leave_mark(self._server, mark)
+
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
-        with self._turns.setdefault(self.system.name, threading.Lock()):
+        with self._turn:
             if not self._has_schema:
                 for query in cypher.schema(self._graph):  # each needs a transaction of its own
                     self._server.run([Statement(query)])
                 self._has_schema = True
             return writer.write(self._server, self._graph, self._graph.kinds[flow.name], writes)
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        if flow.name not in self._graph.kinds:
+            raise NotImplementedError(f"{flow.name} is a dry run.")
+        return whole_rows.look_up(self._server, self._graph.kinds[flow.name], writes)
+
+    def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        return whole_rows.cascaded_rows(self._server, self._graph.kinds[flow.name], writes)
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        with self._turn:
+            return whole_rows.put_back(self._server, self._graph, self._graph.kinds[flow.name], contents)
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         return scanning.scan(self._server, flow, self._graph.kinds[flow.name], position or "")

@@ -6,11 +6,15 @@ record with `between` has the record's `_key`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.connectors.neo4j.model import KEY, Graph, Kind, Reference
 
 FIELD = "_field"
+
+DATABASE_ID = "CALL db.info() YIELD id RETURN id"
+MARKS = "MATCH (m:_CrdtsyncMark) RETURN m.hub, m.system, m.counter"
+LEAVE_MARK = "MERGE (m:_CrdtsyncMark {hub: $hub, system: $system}) SET m.counter = $counter"
 
 
 def quote(name: str) -> str:
@@ -43,6 +47,24 @@ def schema(graph: Graph) -> Iterator[str]:
 
 def existing(kind: Kind) -> str:
     return f"{_by_keys(kind)} RETURN key"
+
+
+def any_node(kind: Kind) -> str:
+    return f"MATCH (n:{quote(kind.label)}) RETURN 1 LIMIT 1"
+
+
+def whole(kind: Kind) -> str:
+    return f"{_by_keys(kind)} RETURN key, labels(n), properties(n)"
+
+
+def replace(kind: Kind, labels: Sequence[str]) -> str:
+    """Give one node exactly these properties, and these further labels."""
+    more = "".join(f" SET n:{quote(label)}" for label in labels)
+    return f"MATCH {_node('n', kind.label, '$key')} SET n = $properties{more}"
+
+
+def create(labels: Sequence[str]) -> str:
+    return f"CREATE (n:{':'.join(map(quote, labels))}) SET n = $properties"
 
 
 def delete(kind: Kind) -> str:
@@ -100,6 +122,52 @@ def links(kind: Kind, reference: Reference) -> str:
     linked = f"OPTIONAL MATCH (n){_arrow(reference)}(other) WITH key, n, collect(other.{KEY}) AS linked"
     wanted = f"UNWIND {_named(reference)} AS named OPTIONAL MATCH {_node('parent', reference.parent, 'named')}"
     return f"{_by_keys(kind)} {linked} {wanted} RETURN key, linked, collect(parent.{KEY})"
+
+
+# -- the relationships that others have added
+
+
+def _foreign(kind: Kind, is_outgoing: bool) -> str:
+    """One between two of the nodes with these keys is found only from its start."""
+    found = f"{_by_keys(kind)} MATCH (n){_directed('[r]', is_outgoing)}(other)"
+    found += f" WHERE r.{FIELD} IS NULL AND r.{KEY} IS NULL"
+    is_among = f"other:{quote(kind.label)} AND coalesce(other.{KEY} IN $all, false)"
+    return found if is_outgoing else f"{found} AND NOT ({is_among})"
+
+
+def _directed(relationship: str, is_outgoing: bool) -> str:
+    return f"-{relationship}->" if is_outgoing else f"<-{relationship}-"
+
+
+def count_foreign(kind: Kind, is_outgoing: bool) -> str:
+    return f"{_foreign(kind, is_outgoing)} RETURN key, count(r)"
+
+
+def page_of_foreign(kind: Kind, is_outgoing: bool) -> str:
+    page = "AND elementId(r) > $after WITH r, other, elementId(r) AS id ORDER BY id LIMIT $size"
+    shown = "id, type(r), properties(r), elementId(other), labels(other), properties(other)"
+    return f"{_foreign(kind, is_outgoing)} {page} RETURN {shown}"
+
+
+def node_by_key(label: str) -> str:
+    return f"MATCH {_node('n', label, '$key')} RETURN elementId(n)"
+
+
+NODE_BY_ID = "MATCH (n) WHERE elementId(n) = $id RETURN labels(n), properties(n)"
+
+
+def _ends_of_foreign(kind: Kind) -> str:
+    return f"MATCH {_node('n', kind.label, '$key')} MATCH (other) WHERE elementId(other) = $other"
+
+
+def foreign_between(kind: Kind, type: str, is_outgoing: bool) -> str:
+    arrow = _directed(f"[r:{quote(type)}]", is_outgoing)
+    return f"{_ends_of_foreign(kind)} MATCH (n){arrow}(other) RETURN properties(r)"
+
+
+def add_foreign(kind: Kind, type: str, is_outgoing: bool) -> str:
+    arrow = _directed(f"[r:{quote(type)}]", is_outgoing)
+    return f"{_ends_of_foreign(kind)} CREATE (n){arrow}(other) SET r = $properties RETURN 1"
 
 
 # -- records that are relationships

@@ -115,9 +115,9 @@ def _mistakes(flow: Flow, flows: Sequence[Flow]) -> Iterator[tuple[str, str]]:
     for key, paths in written.items():
         if nested := [path for path in paths if _column(path) is None]:
             yield key, f"A property cannot be nested, as {nested[0]!r} is. Use a single name."
-    if not _is_name(_name(flow)):
+    if not is_name(_name(flow)):
         yield "resource", f"A label {NAME_ADVICE}."
-    if not all(_is_name(name) for each in references.values() for name in (each.field, each.type)):
+    if not all(is_name(name) for each in references.values() for name in (each.field, each.type)):
         yield "relationships", f"The name of a reference, and the type of its relationship, {NAME_ADVICE}."
     named = {
         "between": options.between,
@@ -134,5 +134,5 @@ def _mistakes(flow: Flow, flows: Sequence[Flow]) -> Iterator[tuple[str, str]]:
         yield "between", "`between` takes two references: where the relationship starts, and where it ends."
 
 
-def _is_name(text: str) -> bool:
+def is_name(text: str) -> bool:
     return text.isprintable() and "\\" not in text

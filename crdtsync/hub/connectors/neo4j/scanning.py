@@ -26,14 +26,14 @@ def scan(server: Server, flow: Flow, kind: Kind, after: str) -> Iterator[Page]:
         nodes: Nodes = {properties[KEY]: properties for (properties,) in rows}
         after, wrong = rows[-1][0][KEY], set(_badly_linked(server, kind, nodes))
         yield Page(
-            [Event(flow.resource, _record(node), current=True) for key, node in nodes.items() if key not in wrong],
+            [Event(flow.resource, record(node), current=True) for key, node in nodes.items() if key not in wrong],
             after,
         )
         largest = max(len(repr(node)) for node in nodes.values())
         size = max(min(4 * size, PAGE_MAX, PAGE_BYTES // largest), 1)
 
 
-def _record(node: dict[str, Any]) -> dict[str, Any]:
+def record(node: dict[str, Any]) -> dict[str, Any]:
     names = [name for name in node if name != KEY and not name.startswith(REFERS)]
     return {name: values.from_property(node[name]) for name in names}
 

@@ -28,6 +28,13 @@ ADVICE = {
     "Neo.ClientError.Security.Forbidden": "The user has to read, write, and create names, constraints and indexes.",
     "Neo.ClientError.Database.DatabaseNotFound": "Create the database, or correct `database`.",
 }
+DENIALS = (
+    "Neo.ClientError.Security.Forbidden",
+    "Neo.ClientError.General.ForbiddenOnReadOnlyDatabase",
+    "Neo.ClientError.Procedure.",
+    "Neo.ClientError.Statement.",
+)
+UNKNOWN_PROCEDURE = "Unknown procedure"  # other servers that speak Bolt have no status code for it
 CLOSE_SECONDS = 1
 
 
@@ -44,6 +51,10 @@ class Refused(Unavailable):
         self.is_curable = code == CONSTRAINT_FAILED
 
 
+class Denied(Unavailable):
+    """The server does not allow a statement, or does not know it."""
+
+
 class Server:
     def __init__(self, settings: Neo4jSettings, folder: Path) -> None:
         self._settings, self._folder = settings, folder
@@ -51,7 +62,7 @@ class Server:
         self._driver: neo4j.AsyncDriver | None = None
 
     def run(self, statements: Sequence[Statement]) -> list[Rows]:
-        """In one transaction.  Raises Unavailable, or its subclass Refused."""
+        """In one transaction.  Raises Unavailable, or its subclass Refused or Denied."""
         try:
             return self._runner.run(self._transaction(statements))
         except Neo4jError as error:
@@ -59,7 +70,8 @@ class Server:
             message = f"Neo4j answered {code}: {(error.message or '').strip().rstrip('.')[:500]}."
             if code in REFUSALS:
                 raise Refused(message, code) from None
-            raise Unavailable(f"{message} {ADVICE.get(code, '')}".strip()) from None
+            kind = Denied if code.startswith(DENIALS) or UNKNOWN_PROCEDURE in message else Unavailable
+            raise kind(f"{message} {ADVICE.get(code, '')}".strip()) from None
         except TimeoutError:
             raise Unavailable(f"Neo4j did not answer within `timeout`, {self._settings.timeout:g} s.") from None
         except (DriverError, OSError) as error:

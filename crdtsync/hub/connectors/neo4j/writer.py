@@ -19,7 +19,8 @@ def write(server: Server, graph: Graph, kind: Kind, writes: Sequence[Write]) -> 
         refusal = Result("rejected", f"The hub needs the property `{reserved[0]}`. Give the field another in `map`.")
     else:
         try:
-            server.run([*_own_statements(kind, writes), *_adoptions(server, graph, kind, writes)])
+            live = [each.key for each in writes if not each.deleted]
+            server.run([*_own_statements(kind, writes), *adoptions(server, graph, kind, live)])
             return [Result() for _ in writes]
         except Refused as error:
             refusal = Result("rejected", str(error), curable=error.is_curable)
@@ -38,16 +39,21 @@ def _own_statements(kind: Kind, writes: Sequence[Write]) -> Iterator[Statement]:
     if not live:
         return
     yield Statement(cypher.upsert(kind), {"rows": [_properties(kind, each) for each in live]})
+    yield from links(kind, [each.key for each in live])
+
+
+def links(kind: Kind, keys: list[str]) -> Iterator[Statement]:
+    """They bring the relationships of these nodes in line with their references."""
     for reference in kind.references[:1] if kind.joins else kind.references:
-        parameters = {"keys": [each.key for each in live], "field": reference.field}
+        parameters = {"keys": keys, "field": reference.field}
         if not kind.joins:
             yield Statement(cypher.unlink(kind, reference), parameters)
         yield Statement(cypher.link(kind, reference), parameters)
 
 
-def _adoptions(server: Server, graph: Graph, kind: Kind, writes: Sequence[Write]) -> list[Statement]:
+def adoptions(server: Server, graph: Graph, kind: Kind, keys: list[str]) -> list[Statement]:
     """Only a new node can have children that wait for it.  An old one may have millions that do not."""
-    keys, children = [each.key for each in writes if not each.deleted], list(graph.children(kind))
+    children = list(graph.children(kind))
     if not (keys and children):
         return []
     (found,) = server.run([Statement(cypher.existing(kind), {"keys": keys})])

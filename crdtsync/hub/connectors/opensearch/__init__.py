@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -10,22 +11,34 @@ import opensearchpy
 
 from crdtsync.hub import expressions
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
-from crdtsync.hub.connectors.opensearch import scanning
+from crdtsync.hub.connectors.opensearch import scanning, whole_rows
+from crdtsync.hub.connectors.opensearch.identity import Cluster
 from crdtsync.hub.connectors.opensearch.indexes import Index
 from crdtsync.hub.connectors.opensearch.server import Server
 from crdtsync.hub.connectors.opensearch.settings import INDEX_ADVICE, INDEX_NAME, OpenSearchSettings, index_of
 from crdtsync.hub.connectors.opensearch.writer import Batch, Tombstones
+from crdtsync.hub.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
+from crdtsync.hub.whole_rows import WholeRow
 
 
 class OpenSearch(Connector):
     Settings = OpenSearchSettings
     scans_cheaply = True
+    keeps_only_copies = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
         self._server = Server(system.type, self.settings, folder)
         self._tombstones = Tombstones(self._server)
+        self._cluster = Cluster(self._server, self._tombstones)
+
+    @contextmanager
+    def _requests(self) -> Iterator[None]:
+        """To the cluster whose identity the hub has checked."""
+        with self._server.requests():
+            self._cluster.require_same()
+            yield
 
     def _index(self, flow: Flow) -> Index:
         return Index(self._server, index_of(flow), self.stored_notes)
@@ -66,12 +79,20 @@ class OpenSearch(Connector):
             if mapping.get("dynamic") == "strict" and (missing := sorted(names - set(mapping.get("properties", ())))):
                 yield Problem(f"The strict mapping of {index} lacks {', '.join(missing)}. Add them.", flow, "map")
 
-    def data_epoch(self, flow: Flow) -> str:
+    def identity(self) -> Identity:
         with self._server.requests():
+            return self._cluster.identity(sorted({index_of(flow) for flow in self.flows}))
+
+    def leave_mark(self, mark: Mark) -> bool:
+        with self._requests():
+            return self._cluster.leave_mark(mark)
+
+    def data_epoch(self, flow: Flow) -> str:
+        with self._requests():
             return self._index(flow).epoch()
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
-        with self._server.requests():
+        with self._requests():
             index, batch = self._index(flow), Batch(self._server, self._tombstones, flow, writes)
             index.prepare_write()
             results = batch.send()
@@ -79,9 +100,16 @@ class OpenSearch(Connector):
                 index.undo_creation(batch.indexed)
         return results
 
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        with self._requests():
+            return whole_rows.look_up(self._server, flow, writes)
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        return self.write(flow, list(map(whole_rows.restoring, contents)))
+
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         """A scroll cannot be resumed, so an interrupted scan starts again."""
-        with self._server.requests():
+        with self._requests():
             yield from scanning.scan(self._server, self._index(flow), flow)
 
     def close(self) -> None:

@@ -7,10 +7,12 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
-from crdtsync.hub.connectors.redis import cache, losses, streams
+from crdtsync.hub.connectors.redis import cache, identity, losses, streams, whole_rows
 from crdtsync.hub.connectors.redis.client import Client, pack, pairs
 from crdtsync.hub.connectors.redis.settings import RedisOptions, RedisSettings
+from crdtsync.hub.identities import Identity
 from crdtsync.hub.spec import Flow, System
+from crdtsync.hub.whole_rows import WholeRow
 
 OK = Result()
 MODE_OF = {"store_as": "write-through", "ttl": "write-through"}
@@ -26,6 +28,7 @@ class Redis(Connector):
     Options = RedisOptions
     serves_partitions = True
     scans_cheaply = True
+    keeps_only_copies = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
@@ -73,8 +76,10 @@ class Redis(Connector):
         return problems
 
     def can(self, method: str) -> bool:
-        if method in ("scan", "data_epoch"):
+        if method in ("scan", "data_epoch", "look_up", "put_back"):
             return any(flow.options.mode == "write-through" for flow in self.flows)
+        if method == "identity":  # appending destroys nothing
+            return any(flow.inbound or flow.options.mode != "stream" for flow in self.flows)
         return super().can(method)
 
     def stream(self, position: Any) -> Iterator[Page]:
@@ -93,6 +98,9 @@ class Redis(Connector):
             raise NotImplementedError(f'{flow.name} cannot be read back: it does not have mode = "write-through".')
         lost = 0 if self.records_expire(flow) else self._witnesses_of(flow).losses()
         return f"{losses.server_epoch(self.client)}:{lost}"
+
+    def identity(self) -> Identity:
+        return identity.identity(self.client, self.flows)
 
     def _witnesses_of(self, flow: Flow) -> losses.Witnesses:
         if flow.name not in self._witnesses:
@@ -126,6 +134,15 @@ class Redis(Connector):
                     results[index] = Result("rejected", f"The record cannot be encoded: {error}")
         self.client.transaction(packed)
         return results
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        if flow.options.mode != "write-through":
+            raise NotImplementedError(f"{flow.name} only appends or invalidates.")
+        return whole_rows.look_up(self.client, flow, writes)
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        self.client.transaction([pack(command) for content in contents for command in whole_rows.restoring(content)])
+        return [OK] * len(contents)
 
     def close(self) -> None:
         self.client.close()

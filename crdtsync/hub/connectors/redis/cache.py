@@ -74,10 +74,14 @@ def _hash_fields(record: dict[str, Any]) -> list[str | bytes]:
     return fields
 
 
+def scan_step(flow: Flow, cursor: int) -> Command:
+    pattern = "*".join(re.sub(r"[][*?\\]", r"\\\g<0>", part) for part in _around_key(flow))
+    return ("SCAN", cursor, "MATCH", pattern, "COUNT", PAGE)
+
+
 def names_after(client: Client, flow: Flow, cursor: int) -> tuple[int, list[bytes]]:
     """One step of SCAN over the flow's template: the next cursor, which is 0 at the end, and some names."""
-    pattern = "*".join(re.sub(r"[][*?\\]", r"\\\g<0>", part) for part in _around_key(flow))
-    ((after, names),) = client.call(("SCAN", cursor, "MATCH", pattern, "COUNT", PAGE))
+    ((after, names),) = client.call(scan_step(flow, cursor))
     return int(after), names
 
 
@@ -91,7 +95,7 @@ def scan(client: Client, flow: Flow, cursor: int) -> Iterator[Page]:
             found = _values(client, flow, some)
             size.adapt(sum(map(len, value)) if isinstance(value, list) else len(value) for value in found.values())
             keys = [name.decode(errors="replace").removeprefix(prefix).removesuffix(suffix) for name in found]
-            events = [stored_event(flow, key, _parsed(value)) for key, value in zip(keys, found.values(), strict=True)]
+            events = [stored_event(flow, key, parsed(value)) for key, value in zip(keys, found.values(), strict=True)]
             yield Page(events, None if names else cursor or None)
             if not names:
                 break
@@ -110,7 +114,7 @@ def _values(client: Client, flow: Flow, names: list[bytes]) -> dict[bytes, Any]:
     return found
 
 
-def _parsed(value: bytes | list[bytes]) -> Any:
+def parsed(value: bytes | list[bytes]) -> Any:
     """Of a hash only lists and objects are parsed, because it does not say what type the other values had."""
     if isinstance(value, list):
         return {name: _field(text.decode(errors="replace")) for name, text in pairs(value).items()}
