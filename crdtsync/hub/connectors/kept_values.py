@@ -7,7 +7,8 @@ flow sends the nulls again with every change, so the fields are noted, until the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from copy import deepcopy
 from typing import Any
 
 from crdtsync.hub.connector import Event, Notes, Write
@@ -36,26 +37,36 @@ class KeptValues:
 
     def changes(self, write: Write, ref: Any, present: Data) -> Data:
         """What to send of a write without a reference, which has found the product `ref` with the data `present`."""
+        if (kept := self._kept(write, ref, present)) is None:
+            return write.changed
+        if not self._two_way:
+            name = self._name("kept in", ref)
+            if (noted := self._notes.get(name)) is None or len(kept) != len(noted):
+                self._notes.put(name, [list(path) for path in kept])
+        return _without(write.changed, kept)
+
+    def shown(self, write: Write, found: Event) -> Data:
+        """The data of the product that a write has found, with nulls for the values that it would leave alone."""
+        data = deepcopy(found.data)
+        if write.ref is None:
+            _set_null(data, self._kept(write, found.ref, data) or ())
+        return data
+
+    def _kept(self, write: Write, ref: Any, present: Data) -> list[Path] | None:
+        """None for a product that the flow has created."""
         nulls = list(_nulls(write.changed))
         if self._two_way:
-            return _without(write.changed, nulls)
-        name = self._name("kept in", ref)
-        if (noted := self._notes.get(name)) is not None:
-            kept = [path for path in nulls if list(path) in noted]
-        elif self._is_foreign(write):
-            kept = [path for path in nulls if _value(present, path) not in (None, "", [])]
-        else:
-            return write.changed
-        if noted is None or len(kept) != len(noted):
-            self._notes.put(name, [list(path) for path in kept])
-        return _without(write.changed, kept)
+            return nulls
+        if (noted := self._notes.get(self._name("kept in", ref))) is not None:
+            return [path for path in nulls if list(path) in noted]
+        if self._is_foreign(write):
+            return [path for path in nulls if _value(present, path) not in (None, "", [])]
+        return None
 
     def hide(self, events: list[Event]) -> None:
         """Show the kept values of a scan as null, or verification would take them for differences."""
         for event in () if self._two_way else events:
-            for path in self._notes.get(self._name("kept in", event.ref)) or ():
-                if isinstance(owner := _value(event.data, path[:-1]), dict):
-                    owner[path[-1]] = None
+            _set_null(event.data, self._notes.get(self._name("kept in", event.ref)) or ())
 
     def _is_foreign(self, write: Write) -> bool:
         """Whether the flow has never written to the product that it has found."""
@@ -72,6 +83,12 @@ def _nulls(data: Data, above: Path = ()) -> Iterator[Path]:
             yield (*above, name)
         elif isinstance(value, dict) and len(above) + 1 < DEPTH_MAX:
             yield from _nulls(value, (*above, name))
+
+
+def _set_null(data: Data, paths: Iterable[Sequence[str]]) -> None:
+    for path in paths:
+        if isinstance(owner := _value(data, path[:-1]), dict):
+            owner[path[-1]] = None
 
 
 def _value(data: Any, path: Sequence[str]) -> Any:

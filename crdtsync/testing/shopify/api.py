@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
+from urllib.parse import urlsplit
 
 import graphql
 from graphql import DocumentNode, FragmentDefinitionNode, GraphQLError, GraphQLSchema, OperationType
@@ -85,6 +86,7 @@ class Api:
         self.desk, self.url, self.real, self.subscriptions = desk, url, real, subscriptions
         self.bucket = cost.Bucket(rate)
         self.scopes = list(SCOPES)
+        self.shop_id = urlsplit(url).port or 0  # so that a stand-in which is started again is the same shop
         self.throttled = 0  # requests refused for their cost
         self.bulk_results: dict[int, bytes] = {}
         mutations = (ProductMutations, InventoryMutations, MetafieldMutations, CustomerMutations)
@@ -95,6 +97,7 @@ class Api:
             for name in (kind.fields if kind else ())
             if hasattr(owner, name)
         }
+        self.root["shop"] = lambda _: {"id": gid("Shop", self.shop_id)}
 
     def execute(self, query: str, variables: Node) -> tuple[Node, int]:
         """The body of the response, and the number of mutations of the shop's data that were run."""

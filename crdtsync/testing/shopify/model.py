@@ -54,6 +54,8 @@ class Product:
     product_type: str = ""
     status: str = "ACTIVE"
     tags: list[str] = field(default_factory=list)
+    template_suffix: str | None = None
+    seo: dict[str, str | None] = field(default_factory=dict)
     variants: list[Variant] = field(default_factory=list)
     metafields: Metafields = field(default_factory=dict)
     updated: int = 0
@@ -71,6 +73,8 @@ class Variant:
     title: str = "Default Title"
     compare_at_price: Decimal | None = None
     barcode: str | None = None
+    taxable: bool = True
+    inventory_policy: str = "DENY"
     metafields: Metafields = field(default_factory=dict)
     updated: int = 0
     level_updated: int = 0
@@ -83,6 +87,9 @@ class Customer:
     first_name: str | None
     last_name: str | None
     phone: str | None = None
+    note: str | None = None
+    tags: list[str] = field(default_factory=list)
+    tax_exempt: bool = False
     orders: list[Order] = field(default_factory=list)
     metafields: Metafields = field(default_factory=dict)
     updated: int = 0

@@ -45,6 +45,13 @@ def _metafield_of(metafields: Metafields) -> Callable[..., Node | None]:
     return resolve
 
 
+def _all_metafields(metafields: Metafields) -> Callable[..., Node]:
+    def view(name: tuple[str, str]) -> Node:
+        return {"namespace": name[0], "key": name[1], **metafield_node(metafields[name])}
+
+    return listed(list(metafields), view)
+
+
 def product_node(product: Product) -> Node:
     return {
         "__typename": "Product",
@@ -60,6 +67,9 @@ def product_node(product: Product) -> Node:
         "variantsCount": {"count": len(product.variants)},
         "variants": listed(product.variants, variant_node),
         "metafield": _metafield_of(product.metafields),
+        "metafields": _all_metafields(product.metafields),
+        "templateSuffix": product.template_suffix,
+        "seo": product.seo,
     }
 
 
@@ -94,6 +104,10 @@ def variant_node(variant: Variant) -> Node:
         "inventoryItem": item_node(variant),
         "product": lambda _: product_node(variant.product),
         "metafield": _metafield_of(variant.metafields),
+        "metafields": _all_metafields(variant.metafields),
+        "taxable": variant.taxable,
+        "inventoryPolicy": variant.inventory_policy,
+        "selectedOptions": [{"name": "Title", "value": variant.title}],
     }
 
 
@@ -245,4 +259,8 @@ def customer_node(customer: Customer) -> Node:
         "defaultEmailAddress": {"emailAddress": customer.email} if customer.email else None,
         "defaultPhoneNumber": {"phoneNumber": customer.phone} if customer.phone else None,
         "metafield": _metafield_of(customer.metafields),
+        "metafields": _all_metafields(customer.metafields),
+        "note": customer.note,
+        "tags": customer.tags,
+        "taxExempt": customer.tax_exempt,
     }

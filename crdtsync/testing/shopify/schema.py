@@ -21,9 +21,11 @@ scalar Money
 scalar URL
 interface Node { id: ID! }
 type PageInfo { hasNextPage: Boolean!, endCursor: String }
+type Shop { id: ID! }
 type Count { count: Int! }
 
 type QueryRoot {
+  shop: Shop!
   node(id: ID!): Node
   nodes(ids: [ID!]!): [Node]!
   products(first: Int, after: String, query: String, sortKey: ProductSortKeys = ID): ProductConnection!
@@ -52,6 +54,9 @@ type Mutation {
   productSet(input: ProductSetInput!): ProductSetPayload
   productUpdate(product: ProductUpdateInput): ProductUpdatePayload
   productDelete(input: ProductDeleteInput!): ProductDeletePayload
+  productVariantsBulkCreate(
+    productId: ID!, variants: [ProductVariantsBulkInput!]!, strategy: ProductVariantsBulkCreateStrategy = DEFAULT
+  ): ProductVariantsBulkCreatePayload
   productVariantsBulkUpdate(productId: ID!, variants: [ProductVariantsBulkInput!]!): ProductVariantsBulkUpdatePayload
   productVariantsBulkDelete(productId: ID!, variantsIds: [ID!]!): ProductVariantsBulkDeletePayload
   tagsAdd(id: ID!, tags: [String!]!): TagsAddPayload
@@ -80,11 +85,18 @@ type Product implements Node {
   id: ID!, title: String!, descriptionHtml: HTML!, handle: String!, vendor: String!, productType: String!
   status: ProductStatus!, tags: [String!]!, updatedAt: DateTime!, variantsCount: Count
   variants(first: Int, after: String): ProductVariantConnection!
+  templateSuffix: String, seo: SEO!, metafields(first: Int, after: String): MetafieldConnection!
   metafield(namespace: String, key: String!): Metafield
 }
+type SEO { title: String, description: String }
+type SelectedOption { name: String!, value: String! }
+enum ProductVariantInventoryPolicy { CONTINUE DENY }
+enum ProductVariantsBulkCreateStrategy { DEFAULT PRESERVE_STANDALONE_VARIANT }
 type ProductVariant implements Node {
   id: ID!, sku: String, title: String!, price: Money!, compareAtPrice: Money, barcode: String, updatedAt: DateTime!
   inventoryQuantity: Int, inventoryItem: InventoryItem!, product: Product!
+  taxable: Boolean!, inventoryPolicy: ProductVariantInventoryPolicy!, selectedOptions: [SelectedOption!]!
+  metafields(first: Int, after: String): MetafieldConnection!
   metafield(namespace: String, key: String!): Metafield
 }
 type InventoryItem implements Node { id: ID!, tracked: Boolean!, inventoryLevel(locationId: ID!): InventoryLevel }
@@ -165,7 +177,7 @@ enum OrderCancelStatus { FAILED STARTED SUCCEEDED }
 type OrderCancelJobResult implements Node { id: ID!, status: OrderCancelStatus!, errors: [OrderCancelUserError!]! }
 
 enum MetafieldOwnerType { CUSTOMER ORDER PRODUCT PRODUCTVARIANT }
-type Metafield { type: String!, value: String!, compareDigest: String! }
+type Metafield { namespace: String!, key: String!, type: String!, value: String!, compareDigest: String! }
 type MetafieldDefinition { type: MetafieldDefinitionType! }
 type MetafieldDefinitionType { name: String! }
 
@@ -175,6 +187,7 @@ type CustomerPhoneNumber { phoneNumber: String! }
 type Customer implements Node {
   id: ID!, firstName: String, lastName: String, note: String, state: CustomerState!, updatedAt: DateTime!
   defaultEmailAddress: CustomerEmailAddress, defaultPhoneNumber: CustomerPhoneNumber
+  tags: [String!]!, taxExempt: Boolean!, metafields(first: Int, after: String): MetafieldConnection!
   metafield(namespace: String, key: String!): Metafield
 }
 
@@ -207,6 +220,7 @@ type ReverseFulfillmentOrderLineItemConnection {
 type FulfillmentOrderConnection { nodes: [FulfillmentOrder!]!, pageInfo: PageInfo! }
 type FulfillmentOrderLineItemConnection { nodes: [FulfillmentOrderLineItem!]!, pageInfo: PageInfo! }
 type FulfillmentLineItemConnection { nodes: [FulfillmentLineItem!]!, pageInfo: PageInfo! }
+type MetafieldConnection { nodes: [Metafield!]!, pageInfo: PageInfo! }
 type MetafieldDefinitionConnection { nodes: [MetafieldDefinition!]!, pageInfo: PageInfo! }
 type CustomerConnection { nodes: [Customer!]!, pageInfo: PageInfo! }
 type EventConnection { nodes: [Event!]!, pageInfo: PageInfo! }
@@ -221,7 +235,9 @@ input ProductUpdateInput {
 input ProductSetInput {
   title: String, descriptionHtml: String, vendor: String, productType: String, status: ProductStatus, handle: String
   tags: [String!], productOptions: [OptionSetInput!], variants: [ProductVariantSetInput!]
+  templateSuffix: String, seo: SEOInput
 }
+input SEOInput { title: String, description: String }
 input OptionSetInput { name: String, values: [OptionValueSetInput!] }
 input OptionValueSetInput { name: String }
 input VariantOptionValueInput { optionName: String, name: String }
@@ -230,9 +246,13 @@ input ProductSetInventoryInput { locationId: ID!, name: String!, quantity: Int! 
 input ProductVariantSetInput {
   sku: String, price: Money, compareAtPrice: Money, barcode: String, optionValues: [VariantOptionValueInput!]!
   inventoryItem: InventoryItemInput, inventoryQuantities: [ProductSetInventoryInput!]
+  taxable: Boolean, inventoryPolicy: ProductVariantInventoryPolicy
 }
+input InventoryLevelInput { locationId: ID!, availableQuantity: Int! }
 input ProductVariantsBulkInput {
   id: ID, price: Money, compareAtPrice: Money, barcode: String, inventoryItem: InventoryItemInput
+  optionValues: [VariantOptionValueInput!], inventoryQuantities: [InventoryLevelInput!]
+  taxable: Boolean, inventoryPolicy: ProductVariantInventoryPolicy
 }
 input InventoryQuantityInput { inventoryItemId: ID!, locationId: ID!, quantity: Int!, changeFromQuantity: Int }
 input InventorySetQuantitiesInput { name: String!, reason: String!, quantities: [InventoryQuantityInput!]! }
@@ -253,7 +273,10 @@ input FulfillmentOrderLineItemInput { id: ID!, quantity: Int! }
 input FulfillmentTrackingInput { company: String, number: String, url: URL }
 input OrderCancelRefundMethodInput { originalPaymentMethodsRefund: Boolean }
 input CustomerIdentifierInput { emailAddress: String, phoneNumber: String }
-input CustomerInput { id: ID, email: String, phone: String, firstName: String, lastName: String }
+input CustomerInput {
+  id: ID, email: String, phone: String, firstName: String, lastName: String, note: String, tags: [String!]
+  taxExempt: Boolean
+}
 input CustomerDeleteInput { id: ID! }
 
 enum InventorySetQuantitiesUserErrorCode {
@@ -273,12 +296,16 @@ enum OrderCancelUserErrorCode { INVALID NOT_FOUND }
 type OrderCancelUserError { field: [String!], message: String!, code: OrderCancelUserErrorCode }
 type UserError { field: [String!], message: String! }
 type ProductSetUserError { field: [String!], message: String! }
+type ProductVariantsBulkCreateUserError { field: [String!], message: String! }
 type ProductVariantsBulkUpdateUserError { field: [String!], message: String! }
 type ProductVariantsBulkDeleteUserError { field: [String!], message: String! }
 type BulkOperationUserError { field: [String!], message: String! }
 type ProductSetPayload { product: Product, userErrors: [ProductSetUserError!]! }
 type ProductUpdatePayload { product: Product, userErrors: [UserError!]! }
 type ProductDeletePayload { userErrors: [UserError!]! }
+type ProductVariantsBulkCreatePayload {
+  productVariants: [ProductVariant!], userErrors: [ProductVariantsBulkCreateUserError!]!
+}
 type ProductVariantsBulkUpdatePayload {
   productVariants: [ProductVariant!], userErrors: [ProductVariantsBulkUpdateUserError!]!
 }

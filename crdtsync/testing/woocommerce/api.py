@@ -59,6 +59,7 @@ class Call:
 class Api:
     def __init__(self, server: StandIn, key: Key, shop: Shop, orders: Orders, hooks: Hooks) -> None:
         self.url, self.key = server.url, key
+        self.site_url = self.url  # in the settings of WordPress
         self._server, self._shop, self._orders, self._hooks = server, shop, orders, hooks
         self._shapes = Shapes(shop)
         self._resources: dict[str, Callable[[Call], Response | None]] = {
@@ -137,9 +138,11 @@ class Api:
 
     def _page(self, request: Request, items: list[Json], total: int, pages: int) -> Response:
         headers = {"X-WP-Total": str(total), "X-WP-TotalPages": str(pages)}
+        headers["Link"] = f'<{self.site_url}/wp-json/>; rel="https://api.w.org/"'
         if (page := int(request.query.get("page", 1))) < pages:
             query = {name: value for name, value in request.query.items() if not name.startswith("oauth_")}
-            headers["Link"] = f'<{self.url}{request.path}?{urlencode(query | {"page": str(page + 1)})}>; rel="next"'
+            following = urlencode(query | {"page": str(page + 1)})
+            headers["Link"] = f'<{self.site_url}{request.path}?{following}>; rel="next"'
         return Response(200, items, headers)
 
     # -- products and variations

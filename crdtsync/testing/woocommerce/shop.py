@@ -106,6 +106,8 @@ class Shop:
 
     def create(self, fields: Mapping[str, Any], parent: Product | None = None, *, by_api: bool = False) -> Product:
         product = Product(id=0, parent=parent, type="variation" if parent else "simple")
+        if parent and fields.get("attributes"):
+            fields = {**fields, "name": ", ".join(each["option"] for each in fields["attributes"])}
         values = self._checked(product, fields)
         product.id = next(self.ids)
         if by_api and not parent and self.with_sku(sku := values.get("sku", "")):

@@ -60,6 +60,15 @@ class WooCommerceStandIn(StandIn):
         keys = {"key": self._api.key.key, "key_secret": self._api.key.secret, "webhook_secret": self.webhook_secret}
         return {"type": "woocommerce", "url": self.url, **keys}
 
+    @property
+    def site_url(self) -> str:
+        """The address in the site's own settings.  A staging copy has another than its original."""
+        return self._api.site_url
+
+    @site_url.setter
+    def site_url(self, url: str) -> None:
+        self._api.site_url = url
+
     def handle(self, request: Request) -> Response:
         if self.plain_permalinks:
             return Response(301, b"", {"Location": f"{self.url}{request.path}/", "Content-Type": "text/html"})

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
+from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues
-from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings
+from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings, whole_customers
 from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.hub.connectors.shopify.completion import completed
 from crdtsync.hub.connectors.shopify.customers import CustomerWriter
@@ -20,13 +21,16 @@ from crdtsync.hub.connectors.shopify.orders.cancellations import write_cancellat
 from crdtsync.hub.connectors.shopify.orders.notes import write_notes
 from crdtsync.hub.connectors.shopify.orders.shipments import ShipmentWriter
 from crdtsync.hub.connectors.shopify.products.renames import rename
+from crdtsync.hub.connectors.shopify.products.whole_rows import Variants
 from crdtsync.hub.connectors.shopify.products.writer import ProductWriter
 from crdtsync.hub.connectors.shopify.reader import Reader
-from crdtsync.hub.connectors.shopify.records import WRITABLE
+from crdtsync.hub.connectors.shopify.records import WRITABLE, number
 from crdtsync.hub.connectors.shopify.usage import Usage, written_paths
 from crdtsync.hub.connectors.shopify.validation import ONLY_WRITTEN, mistakes
 from crdtsync.hub.connectors.shopify.webhooks import Webhooks
+from crdtsync.hub.identities import Identity
 from crdtsync.hub.spec import Flow, System
+from crdtsync.hub.whole_rows import WholeRow
 
 # What `poll` follows for each resource.  Customers cannot be searched by the time of day.
 FEEDS = {"orders": ["orders"], "products": ["PRODUCT", "PRODUCT_VARIANT", "products"], "customers": []}
@@ -75,6 +79,11 @@ class Shopify(Connector):
 
     def check(self) -> list[Problem]:
         return list(checks.problems(self.reader, self.system.name, self.flows)) if self.settings.has_api else []
+
+    def identity(self) -> Identity:
+        """A shop never counts as empty: buyers would see what the hub has written to the wrong one."""
+        shop = self.api.query(queries.SHOP)["shop"]
+        return Identity({"shop": number(shop["id"])}, without_secrets(self.settings.url))
 
     def receive(self, request: Request) -> Receipt:
         receipt = self.webhooks.receive(request)
@@ -143,6 +152,21 @@ class Shopify(Connector):
         tracked = [".".join(path) for path in paths if path == ("stock",) or (len(path) == 2 and path[0] == "levels")]
         kept = KeptValues(flow, self.flows, self.stored_notes)
         return self.products.write(writes, kept, creates=flow.creates, tracked=tracked)
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        if flow.resource == "products":
+            return self._variants(flow).look_up(writes)
+        if flow.resource == "customers":
+            return whole_customers.look_up(self.reader, writes)
+        raise NotImplementedError(f"{flow.name} only adds to orders.")
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        if flow.resource == "products":
+            return self._variants(flow).put_back(contents)
+        return whole_customers.put_back(self.reader, contents)
+
+    def _variants(self, flow: Flow) -> Variants:
+        return Variants(self.products, flow, KeptValues(flow, self.flows, self.stored_notes))
 
     def close(self) -> None:
         self.api.http.close()

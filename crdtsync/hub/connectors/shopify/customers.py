@@ -53,7 +53,7 @@ class CustomerWriter:
         return [each.result for each in customers]
 
     def _write(self, customers: list[Customer], creates: bool) -> None:
-        self._locate(customers)
+        self.locate(customers)
         new: list[Call[Customer]] = []
         changed: list[Call[Customer]] = []
         deleted: list[Call[Customer]] = []
@@ -65,9 +65,10 @@ class CustomerWriter:
                 deleted += [([each], {"input": {"id": event.ref}})] if event else []
             elif event:
                 if changes := _changes(each, event):
-                    changed.append(([each], {"input": {"id": event.ref, **_input(changes)}}))
+                    changed.append(([each], {"input": {"id": event.ref, **customer_input(changes)}}))
             elif creates and each.contact:
-                new.append(([each], {"input": _input({name: value for name, value in each.values.items() if value})}))
+                values = {name: value for name, value in each.values.items() if value}
+                new.append(([each], {"input": customer_input(values)}))
             elif creates:
                 each.fail("rejected", "A new customer needs an `email` or a `phone`, by which a repeat can find it.")
         for name, calls in (("customerCreate", new), ("customerUpdate", changed)):
@@ -77,7 +78,7 @@ class CustomerWriter:
             assert each.result.event
             each.result.event = self._reader.gone("customers", each.result.event.ref)
 
-    def _locate(self, customers: list[Customer]) -> None:
+    def locate(self, customers: list[Customer]) -> None:
         """One that has an id and is gone is not created again: Shopify may have erased it on request."""
         known = {each: each.id for each in customers if each.id}
         found = self._api.lookup(self._reader.customers.by_id, list(known.values()))
@@ -112,5 +113,5 @@ def _changes(customer: Customer, event: Event) -> Node:
     return changes
 
 
-def _input(values: Node) -> Node:
+def customer_input(values: Node) -> Node:
     return {CUSTOMER_FIELDS[name]: value for name, value in values.items()}

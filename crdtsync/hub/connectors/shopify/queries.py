@@ -22,6 +22,7 @@ DEFINITION = """query($owner: MetafieldOwnerType!, $namespace: String, $key: Str
 START_BULK = """mutation($query: String!) {
     bulkOperationRunQuery(query: $query) { bulkOperation { id } userErrors { message } } }"""
 BULK = "query($id: ID!) { bulkOperation(id: $id) { status errorCode url } }"
+SHOP = "{ shop { id } }"  # it needs no scope, and costs one point
 SCOPES = "{ currentAppInstallation { accessScopes { handle } } }"
 LOCATIONS = listing("locations", "id name")
 LOCATION_IDS = listing("locations", "id")  # which the scope read_inventory allows; a name needs read_locations

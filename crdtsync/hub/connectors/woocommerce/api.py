@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hmac
+import re
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -25,6 +26,8 @@ ADVICE = {
     403: "The key's user must be an administrator or a shop manager.",
     404: "Check `url`, and that the site's permalinks are not set to Plain.",
 }
+# WordPress links to its API, or to the next page of a list, under the site's own address.
+OWN_LINK = re.compile(r"<https?://([^<>?\s]+?)(?:/index\.php)?/wp-json/")
 PLAIN_PERMALINKS = "Under Settings > Permalinks in WordPress, choose any structure but Plain."
 
 
@@ -99,11 +102,19 @@ class Api:
 
     def now(self, path: str) -> int:
         """The shop's clock, which dates its items."""
-        response = self._request("GET", path, {"per_page": 1, "_fields": "id"})[1]
         try:
-            return int(parsedate_to_datetime(response.headers.get("date", "")).timestamp())
+            return int(parsedate_to_datetime(self._glance(path).headers.get("date", "")).timestamp())
         except ValueError:
             return int(time.time())
+
+    def site(self, path: str) -> str:
+        """The address that the site has in its own settings, without the scheme.  Empty if a proxy withholds it."""
+        found = OWN_LINK.search(self._glance(path).headers.get("link", ""))
+        return found[1].lower() if found else ""
+
+    def _glance(self, path: str) -> Response:
+        """The cheapest request for a list."""
+        return self._request("GET", path, {"per_page": 1, "_fields": "id"})[1]
 
     def page(self, path: str, query: Mapping[str, Any]) -> tuple[list[Item], int]:
         """One page, and the number of items on all pages."""

@@ -16,8 +16,9 @@ from urllib.parse import urlsplit
 
 from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
+from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues, is_two_way
-from crdtsync.hub.connectors.woocommerce import settings
+from crdtsync.hub.connectors.woocommerce import settings, whole_rows
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused
 from crdtsync.hub.connectors.woocommerce.cancellations import CancellationWriter
 from crdtsync.hub.connectors.woocommerce.customers import CustomerWriter
@@ -26,7 +27,9 @@ from crdtsync.hub.connectors.woocommerce.order_writes import NoteWriter, OrderWr
 from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
 from crdtsync.hub.connectors.woocommerce.shipments import ShipmentWriter
 from crdtsync.hub.connectors.woocommerce.writer import Writer
+from crdtsync.hub.identities import Identity
 from crdtsync.hub.spec import Flow, System
+from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 log = logging.getLogger("crdtsync.hub.woocommerce")
 
@@ -109,7 +112,7 @@ class WooCommerce(Connector):
         problems = []
         for flow in self.flows:
             try:
-                self.api.now("orders" if flow.resource in ORDER_WRITERS else flow.resource)
+                self.api.now(_list_of(flow))
                 if flow.outbound:
                     self.api.call("POST", "products/batch", body={})  # an empty batch tests the permission
             except Refused as error:
@@ -117,6 +120,11 @@ class WooCommerce(Connector):
         if not problems and self.settings.webhook_secret:
             problems += [Problem(message, key="webhook_secret", warning=True) for message in self._webhook_faults()]
         return problems
+
+    def identity(self) -> Identity:
+        """A shop never counts as empty: buyers would see what the hub has written to the wrong one."""
+        site = self.api.site(_list_of(self.flows[0]) if self.flows else "products")
+        return Identity({"site": site} if site else {}, without_secrets(self.settings.url).rstrip("/"))
 
     def receive(self, request: Request) -> Receipt:
         signature = request.headers.get("x-wc-webhook-signature", "")
@@ -184,12 +192,33 @@ class WooCommerce(Connector):
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         if flow.resource in ORDER_WRITERS:
             return ORDER_WRITERS[flow.resource](self.api, flow).write(writes)
-        two_way = is_two_way(flow, self.flows)
         if flow.resource == "customers":
-            return CustomerWriter(self.api, flow, two_way=two_way).write(writes)
-        kept = KeptValues(flow, self.flows, self.stored_notes)
-        writer = Writer(self.api, self.reader, flow, kept, two_way=two_way, has_record=self.has_record)
+            return self._customer_writer(flow).write(writes)
+        writer = self._product_writer(flow)
         return writer.rename(writes) if writes and writes[0].previous is not None else writer.write(writes)
+
+    def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
+        if flow.resource == "customers":
+            return whole_rows.look_up_customers(self._customer_writer(flow), flow, writes)
+        if flow.resource == "products":
+            kept = KeptValues(flow, self.flows, self.stored_notes)
+            return whole_rows.look_up_products(self.api, self._product_writer(flow), kept, flow, writes)
+        raise NotImplementedError(f"{flow.name} only adds to orders.")
+
+    def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
+        if flow.resource == "products":
+            yield from whole_rows.cascaded_variations(self.api, self._product_writer(flow), writes)
+
+    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+        put = whole_rows.put_back_customers if flow.resource == "customers" else whole_rows.put_back_products
+        return put(self.api, contents)
+
+    def _customer_writer(self, flow: Flow) -> CustomerWriter:
+        return CustomerWriter(self.api, flow, two_way=is_two_way(flow, self.flows))
+
+    def _product_writer(self, flow: Flow) -> Writer:
+        kept, two_way = KeptValues(flow, self.flows, self.stored_notes), is_two_way(flow, self.flows)
+        return Writer(self.api, self.reader, flow, kept, two_way=two_way, has_record=self.has_record)
 
     def close(self) -> None:
         self.api.http.close()
@@ -238,6 +267,11 @@ class WooCommerce(Connector):
                 return "It is active again."
         self.warned.add(hook["id"])
         return f"Activate it in the shop; until then changes arrive by polling.{reason}"
+
+
+def _list_of(flow: Flow) -> str:
+    """The list in the API that a flow has to be allowed to read."""
+    return "orders" if flow.resource in ORDER_WRITERS else flow.resource
 
 
 def _mistake(flow: Flow) -> Problem | None:

@@ -38,10 +38,13 @@ class CustomerWriter:
                 raise
             return Result("rejected", f"{error} {LOGIN_ADVICE}" if error.code == NEEDS_LOGIN else str(error))
 
+    def present(self, write: Write) -> Item | None:
+        """The account that a write is for."""
+        number, email = _number_and_email(write)
+        return self._api.one(f"customers/{number:d}") if number else with_email(self._api, email)
+
     def _apply(self, write: Write) -> Result:
-        number = write.ref[1] if write.ref else as_id(write.key_data.get("id"))
-        email = as_text(write.key_data.get("email") or write.data.get("email")).strip()
-        present = self._api.one(f"customers/{number:d}") if number else self._with_email(email)
+        (number, email), present = _number_and_email(write), self.present(write)
         if present is None:
             return self._absent(write, number, email)
         if present.get("role") in STAFF:
@@ -53,10 +56,6 @@ class CustomerWriter:
             self._api.call("DELETE", f"customers/{present['id']:d}", {"force": "true"})
             return Result(event=as_current(deletion("customers", present["id"])))
         return self._update(write, _event(present), is_found_by_email=not number)
-
-    def _with_email(self, email: str) -> Item | None:
-        items = self._api.page("customers", QUERIES["customers"] | {"email": email})[0] if "@" in email else []
-        return next((item for item in items if item["email"].casefold() == email.casefold()), None)
 
     def _absent(self, write: Write, number: int | None, email: str) -> Result:
         """An account that was deleted in the shop is not created again: it would have another id."""
@@ -83,6 +82,16 @@ class CustomerWriter:
         if not changed:
             return Result(event=present)
         return Result(event=_event(self._api.call("PUT", f"customers/{present.data['id']:d}", body=_body(changed))))
+
+
+def with_email(api: Api, email: str) -> Item | None:
+    items = api.page("customers", QUERIES["customers"] | {"email": email})[0] if "@" in email else []
+    return next((item for item in items if item["email"].casefold() == email.casefold()), None)
+
+
+def _number_and_email(write: Write) -> tuple[int | None, str]:
+    number = write.ref[1] if write.ref else as_id(write.key_data.get("id"))
+    return number, as_text(write.key_data.get("email") or write.data.get("email")).strip()
 
 
 def _event(item: Item) -> Event:

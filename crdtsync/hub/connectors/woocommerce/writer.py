@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.connector import Event, Result, Unavailable, Write
 from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.woocommerce import product_values as values
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone, path_of
@@ -95,6 +95,27 @@ class Writer:
         return [self._results.get(write.key) or Result() for write in writes]
 
     # -- finding the product
+
+    def present(self, writes: Sequence[Write]) -> list[Event | None]:
+        """For each write, the product that it would change or delete.  One in the trash does not count."""
+        found = self._read({write.key: write.ref for write in writes if write.ref})
+        unknown = [write for write in writes if write.key not in found and not (write.ref and self._two_way)]
+        by_sku, variations = self._look_up([write.key_data["sku"] for write in unknown]), {}
+        for write in unknown:
+            sku = write.key_data["sku"]
+            items = [] if values.unusable_sku(sku) else by_sku.get(stored_sku(sku).casefold(), [])
+            if len(items) != 1 or self._is_another_records(sku, items[0]):
+                continue
+            if items[0]["type"] == "variation":  # a scan has it in another form than this list
+                variations[write.key] = _ref(items[0])
+            else:
+                found[write.key] = translate("products", items[0])
+        found |= self._read(variations)
+        return [found.get(write.key) for write in writes]
+
+    def _read(self, refs: dict[str, Any]) -> dict[str, Event]:
+        events = self._reader.read("products", refs.values())
+        return {key: event for key, event in zip(refs, events, strict=True) if not (event.deleted or event.error)}
 
     def _look_up(self, skus: list[str], status: str = "any") -> dict[str, list[Item]]:
         """Products by their stored SKU, which the shop compares without regard to case."""

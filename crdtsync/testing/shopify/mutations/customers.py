@@ -12,7 +12,12 @@ from crdtsync.testing.shopify.paging import Node
 from crdtsync.testing.shopify.shop import Shop
 
 FIELDS = {"email": "email", "phone": "phone", "firstName": "first_name", "lastName": "last_name"}
+DETAILS = {"note": "note", "tags": "tags", "taxExempt": "tax_exempt"}
 PATTERNS = {"email": r"[^@\s]+@[^@\s]+\.[^@\s]+", "phone": r"\+\d{7,15}"}
+
+
+def _details(input: Node) -> Node:
+    return {name: input[key] for key, name in DETAILS.items() if key in input}
 
 
 class CustomerMutations:
@@ -26,13 +31,15 @@ class CustomerMutations:
             return refused(str(error), "input")
         if not any(values.values()):
             return refused("Customer must have a name, phone number or email address")
-        return {"customer": customer_node(self.shop.new_customer(**values)), "userErrors": []}
+        customer = self.shop.new_customer(**values)
+        vars(customer).update(_details(input))
+        return {"customer": customer_node(customer), "userErrors": []}
 
     def customerUpdate(self, _: Any, input: Node) -> Node:
         if not (customer := self.shop.customers.get(number(input.get("id") or ""))):
             return refused("Customer does not exist", "id")
         try:
-            self.shop.edit_customer(customer, self._values(input, customer))
+            self.shop.edit_customer(customer, self._values(input, customer) | _details(input))
         except ValueError as error:
             return refused(str(error), "input")
         return {"customer": customer_node(customer), "userErrors": []}

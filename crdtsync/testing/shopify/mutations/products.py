@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from graphql import GraphQLError
+
 from crdtsync.testing.shopify.model import money, number
 from crdtsync.testing.shopify.mutations import refused
 from crdtsync.testing.shopify.nodes import product_node, variant_node
@@ -17,6 +19,7 @@ PRODUCT_FIELDS = {
     "productType": "product_type",
     "status": "status",
 }
+VARIANT_SETTINGS = {"taxable": "taxable", "inventoryPolicy": "inventory_policy"}
 TITLE_MAX = 255
 
 
@@ -33,6 +36,9 @@ def _product_values(input: Node) -> Node:
 def _variant_values(input: Node) -> Node:
     """Attributes of a Variant.  Raises ValueError."""
     values: Node = {"barcode": input["barcode"]} if "barcode" in input else {}
+    values |= {name: input[key] for key, name in VARIANT_SETTINGS.items() if key in input}
+    if options := input.get("optionValues"):
+        values["title"] = " / ".join(option["name"] for option in options)
     if "price" in input:
         values["price"] = money(input["price"])
     if "compareAtPrice" in input:
@@ -59,6 +65,7 @@ class ProductMutations:
             return refused("Handle is already in use", "input", "handle")
         product = self.shop.new_product(values["title"], input.get("handle") or "")
         vars(product).update(values, tags=sorted(_tags(input.get("tags") or [])))
+        product.template_suffix, product.seo = input.get("templateSuffix"), input.get("seo") or {}
         for given, values in variants:
             levels = {number(level["locationId"]): level["quantity"] for level in given.get("inventoryQuantities", ())}
             tracked = given.get("inventoryItem", {}).get("tracked")
@@ -82,6 +89,27 @@ class ProductMutations:
             return refused("Product does not exist", "id")
         self.shop.delete_variants(product, list(product.variants))
         return {"userErrors": []}
+
+    def productVariantsBulkCreate(self, _: Any, productId: str, variants: list[Node], strategy: str) -> Node:
+        if strategy != "PRESERVE_STANDALONE_VARIANT":
+            raise GraphQLError("The stand-in adds variants only with the strategy PRESERVE_STANDALONE_VARIANT")
+        if not (product := self.shop.products.get(number(productId))):
+            return refused("Product does not exist", "productId")
+        try:
+            checked = [(given, _variant_values(given)) for given in variants]
+        except ValueError as error:
+            return refused(str(error), "variants")
+        if {values.get("title") for _, values in checked} & {variant.title for variant in product.variants}:
+            return refused("The variant already exists.", "variants")
+        added = []
+        for given, values in checked:
+            item, quantities = given.get("inventoryItem", {}), given.get("inventoryQuantities", ())
+            levels = {number(level["locationId"]): level["availableQuantity"] for level in quantities}
+            tracked = levels if item.get("tracked") else {}
+            added.append(self.shop.new_variant(product, item.get("sku"), money(0), tracked))
+            vars(added[-1]).update(values)
+        self.shop.changed(product)
+        return {"productVariants": [variant_node(variant) for variant in added], "userErrors": []}
 
     def productVariantsBulkUpdate(self, _: Any, productId: str, variants: list[Node]) -> Node:
         changes = {}

@@ -45,7 +45,7 @@ class ProductWriter:
     ) -> list[Result]:
         """`tracked`: the levels that Shopify is to track for new products, by their flat names."""
         items = [Item(write, write.key_data["sku"]) for write in writes]
-        self._locate(items)
+        self.locate(items)
         live = [item for item in items if item.ok]
         staying = [item for item in live if not item.write.deleted]
         new = [item for item in staying if not item.id]
@@ -80,7 +80,7 @@ class ProductWriter:
             found[sku] = [event] if event and event.data["sku"] == sku else []
         return found
 
-    def _locate(self, items: list[Item]) -> None:
+    def locate(self, items: list[Item]) -> None:
         known = [item for item in items if item.write.ref]
         for item, event in zip(known, self.reader.variants([item.write.ref for item in known]), strict=True):
             if event and event.data["sku"] == item.sku:

@@ -1,0 +1,179 @@
+"""Variants as they are before the hub changes or deletes them, and putting them back.
+
+Where the shop still has the variant, only the fields that the flow writes are put back.  The hub has changed no others,
+and a stock level that it does not write has moved on since.  A deleted variant is created again, in its product if that
+is still there, and gets a new id.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, TypedDict
+
+from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.connectors.kept_values import KeptValues
+from crdtsync.hub.connectors.shopify import extras
+from crdtsync.hub.connectors.shopify.api import Node
+from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
+from crdtsync.hub.connectors.shopify.mutations import Mutation, Task
+from crdtsync.hub.connectors.shopify.products.creation import product_set
+from crdtsync.hub.connectors.shopify.products.items import Item, product_input, variant_input
+from crdtsync.hub.connectors.shopify.products.writer import ProductWriter
+from crdtsync.hub.connectors.shopify.queries import VariantQueries
+from crdtsync.hub.connectors.shopify.records import WRITABLE, VariantShape, gid, levels_of
+from crdtsync.hub.connectors.shopify.usage import METAFIELD_ROOTS, path_of, written_paths
+from crdtsync.hub.spec import Flow
+from crdtsync.hub.whole_rows import WholeRow
+
+SKUS = Lookup("Product", "id", (Nested("Product", "variants", "id sku", 100),))
+BY_HANDLE = "query($handle: String) { productByIdentifier(identifier: {handle: $handle}) { id title } }"
+ADD_VARIANTS = Mutation(
+    "productVariantsBulkCreate",
+    {
+        "productId": "ID!",
+        "variants": "[ProductVariantsBulkInput!]!",
+        "strategy": "ProductVariantsBulkCreateStrategy",
+    },
+    "productVariants { id }",
+)
+
+
+class Deleted(TypedDict):
+    """What a deletion takes along, beside the data of the variant's event."""
+
+    product: Node
+    variant: Node
+    levels: dict[str, int] | None  # available units by location; None if stock is not tracked
+
+
+class Content(TypedDict):
+    data: Node
+    written: Node  # the part of `data` that the flow may have changed
+    deleted: Deleted | None
+
+
+class Variants:
+    def __init__(self, writer: ProductWriter, flow: Flow, kept: KeptValues) -> None:
+        self._writer, self._reader, self._api, self._flow, self._kept = writer, writer.reader, writer.api, flow, kept
+
+    def look_up(self, writes: Sequence[Write]) -> list[WholeRow | None]:
+        items = [Item(write, write.key_data["sku"]) for write in writes]
+        self._writer.locate(items)
+        found = {item: event for item in items if item.id and (event := item.result.event)}
+        deleted = self._taken_along([event for item, event in found.items() if item.write.deleted])
+        rows = {}
+        for item, event in found.items():
+            written = self._written(item.write, event.data)
+            content = Content(data=event.data, written=written, deleted=deleted.get(item.id))
+            rows[item] = WholeRow(self._kept.shown(item.write, event), content)
+        return [rows.get(item) for item in items]
+
+    def _written(self, write: Write, data: Node) -> Node:
+        """An event has only those levels and metafields that a flow maps."""
+        names = {path[0] for _, path in written_paths(self._flow) if path} | write.data.keys()
+        written = {name: data[name] for name in names & data.keys() if name in (*WRITABLE, "levels", *METAFIELD_ROOTS)}
+        for name in self._flow.read_only:
+            written = _without(written, path_of(self._flow.map.get(name, "")))
+        return written
+
+    def _taken_along(self, events: list[Event]) -> dict[str, Deleted]:
+        """By the id of the variant."""
+        if not events:
+            return {}
+        owners = {event.ref: gid("Product", event.data["product_id"]) for event in events}
+        products = extras.read(self._api, extras.PRODUCT, list(owners.values()))
+        variants = extras.read(self._api, extras.VARIANT, list(owners))
+        return {
+            event.ref: Deleted(product=products[owners[event.ref]], variant=variants[event.ref], levels=levels)
+            for event, levels in zip(events, self._levels(events), strict=True)
+            if event.ref in variants and owners[event.ref] in products
+        }
+
+    def _levels(self, events: list[Event]) -> list[dict[str, int] | None]:
+        """At all locations, if the app may read and write them."""
+        installation = self._reader.installation
+        if "write_inventory" not in installation.scopes:
+            return [{} if "stock" in event.data else None for event in events]
+        shape = VariantShape(levels=tuple(installation.locations))
+        ids = [gid("InventoryItem", event.data["inventory_item_id"]) for event in events]
+        items = self._api.lookup(VariantQueries(shape).items, ids)
+        return [levels_of(item, shape)[0].get("levels", {}) if item and item["tracked"] else None for item in items]
+
+    def put_back(self, contents: Sequence[Any]) -> list[Result]:
+        return [self._put(content) for content in contents]
+
+    def _put(self, content: Content) -> Result:
+        data, written, deleted = content["data"], content["written"], content["deleted"]
+        sku, ref = data["sku"], gid("ProductVariant", data["variant_id"])
+        item = Item(Write(sku, {"sku": sku}, written, written, ref=ref, id=uuid.uuid4().hex), sku)
+        self._writer.locate([item])
+        if not item.id and deleted and item.result.event and item.result.event.deleted:
+            return self._create(Task(item.write), data, deleted)
+        if not item.id:
+            return Result("rejected", f"{sku!r} was not put back. {item.result.reason}")
+        (result,) = self._writer.write([replace(item.write, ref=item.id)], self._kept, creates=False, tracked=())
+        return Result("retry" if result.status == "stale" else result.status, result.reason)
+
+    def _create(self, task: Task, data: Node, deleted: Deleted) -> Result:
+        """A repeat finds the product by its handle, since the search for a SKU lags."""
+        (product,) = self._api.lookup(SKUS, [deleted["product"]["id"]])
+        namesake = None if product else self._api.query(BY_HANDLE, handle=data["handle"])["productByIdentifier"]
+        if namesake and namesake["title"] == data["title"]:
+            (product,) = self._api.lookup(SKUS, [namesake["id"]])
+        if product is None:
+            input = _product_input(data, deleted) | ({} if namesake else {"handle": data["handle"]})
+            for _, payload in product_set("id product { id }").run(self._api, [([task], {"input": input})]):
+                (variant,) = payload["product"]["variants"]["nodes"]
+                self._finish(task, variant["id"], deleted)
+                extras.set_metafields(self._api, task, variant["product"]["id"], deleted["product"])
+        elif present := [each["id"] for each in product["variants"] if each["sku"] == data["sku"]]:
+            self._finish(task, present[0], deleted)
+        else:
+            arguments = {"productId": product["id"], "variants": [_added_variant(data, deleted)]}
+            call = [task], arguments | {"strategy": "PRESERVE_STANDALONE_VARIANT"}
+            for _, payload in ADD_VARIANTS.run(self._api, [call]):
+                self._finish(task, payload["productVariants"][0]["id"], deleted)
+        return task.result
+
+    def _finish(self, task: Task, variant: str, deleted: Deleted) -> None:
+        self._writer.remember(task.write.key, variant)
+        extras.set_metafields(self._api, task, variant, deleted["variant"])
+
+
+def _without(data: Node, path: tuple[str, ...]) -> Node:
+    if not path or path[0] not in data:
+        return data
+    if len(path) > 1 and isinstance(data[path[0]], dict):
+        return data | {path[0]: _without(data[path[0]], path[1:])}
+    return {name: value for name, value in data.items() if name != path[0]}
+
+
+def _variant_input(data: Node, deleted: Deleted) -> Node:
+    variant = deleted["variant"]
+    options = [{"optionName": each["name"], "name": each["value"]} for each in variant["selectedOptions"]]
+    more = {"optionValues": options, "taxable": variant["taxable"], "inventoryPolicy": variant["inventoryPolicy"]}
+    return variant_input(data) | more | {"inventoryItem": {"tracked": deleted["levels"] is not None}}
+
+
+def _added_variant(data: Node, deleted: Deleted) -> Node:
+    variant = _variant_input(data, deleted)
+    variant["inventoryItem"]["sku"] = data["sku"]
+    if levels := deleted["levels"]:
+        variant["inventoryQuantities"] = [
+            {"locationId": gid("Location", location), "availableQuantity": level} for location, level in levels.items()
+        ]
+    return variant
+
+
+def _product_input(data: Node, deleted: Deleted) -> Node:
+    variant = _variant_input(data, deleted) | {"sku": data["sku"]}
+    if levels := deleted["levels"]:
+        variant["inventoryQuantities"] = [
+            {"locationId": gid("Location", location), "name": "available", "quantity": level}
+            for location, level in levels.items()
+        ]
+    options = [{"name": each["optionName"], "values": [{"name": each["name"]}]} for each in variant["optionValues"]]
+    more = {name: deleted["product"][name] for name in ("seo", "templateSuffix")}
+    return product_input(data) | more | {"tags": data["tags"], "productOptions": options, "variants": [variant]}
