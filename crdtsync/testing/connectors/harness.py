@@ -57,7 +57,7 @@ class Harness:
 
     def start(self, system: Any = None) -> None:
         """Start a hub with a fixture's system, or with none."""
-        config = self._config(system.toml if system else "")
+        config = self.config(system.toml if system else "")
         for kind in {connector_class(each.type) for each in config.systems.values()} - self._probed:
             self.probe.install(kind, self._patch)
             self._probed.add(kind)
@@ -74,11 +74,12 @@ class Harness:
 
     def connector(self, system: Any) -> closing[Connector]:
         """A new instance of a fixture's connector, apart from the hub."""
-        config = self._config(system.toml)
+        config = self.config(system.toml)
         assert len(config.systems) == 1, "The fixture's `toml` must have exactly one system."
         return closing(new_connector(config, next(iter(config.systems))))
 
-    def _config(self, toml: str) -> HubConfig:
+    def config(self, toml: str) -> HubConfig:
+        """The hub file of a fixture's `toml`."""
         config = parse(ENTITY + toml, self._folder / "hub.toml")
         for flow in config.flows:  # the cases cause failures, and should not wait long after them
             flow.backoff, flow.backoff_max, flow.breaker_pause = Seconds(0.02), Seconds(0.2), Seconds(0.2)

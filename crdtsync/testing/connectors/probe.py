@@ -37,8 +37,8 @@ from crdtsync.hub.connector_faults import (
     describe,
 )
 
-MAY_DECLINE = ("data_epoch", "read_range", "scan")  # for a flow, by raising NotImplementedError
-VERIFIER = "hub verify/"  # the name of its thread, whose calls must not pass for those that a case waits for
+MAY_DECLINE = ("data_epoch", "identity", "look_up", "read_range", "scan")  # for a flow, by raising NotImplementedError
+BYSTANDERS = ("hub verify/", "hub identity/")  # threads whose calls must not pass for those that a case waits for
 
 
 class Interrupted(Unavailable):
@@ -75,6 +75,10 @@ class Probe:
         wrappers: dict[str, Callable[..., Any]] = {
             "data_epoch": self._epoch,
             "fetch": self._fetch,
+            "identity": self._watched,
+            "leave_mark": self._watched,
+            "look_up": self._watched,
+            "put_back": self._watched,
             "read_range": self._read_range,
             "receive": self._receive,
             "transaction": self._transaction,
@@ -99,7 +103,7 @@ class Probe:
         except (Interrupted, TransactionRefused):
             raise
         except Unavailable as error:
-            if not threading.current_thread().name.startswith(VERIFIER):
+            if not threading.current_thread().name.startswith(BYSTANDERS):
                 self.outages.append(str(error))
             raise
         except ConnectorBug as error:
@@ -132,6 +136,10 @@ class Probe:
             finally:
                 getattr(pages, "close", lambda: None)()
             self.passes[method] += 1
+
+    def _watched(self, method: str, call: Callable[..., Any], *arguments: Any) -> Any:
+        with self._watching(method):
+            return call(*arguments)
 
     def _fetch(self, method: str, call: Callable[..., list[Event]], flow: Flow, refs: Sequence[Any]) -> list[Event]:
         with self._watching(method):

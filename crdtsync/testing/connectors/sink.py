@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.hub import Write, state
+import pytest
+
+from crdtsync.hub import Connector, WholeRow, Write, codec, state
 from crdtsync.testing.connectors.fixtures import Item, Target, needed, optional
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
+from crdtsync.testing.connectors.identities import assert_identity_lasts
 
 
 class SinkContract(Contract):
@@ -96,6 +99,53 @@ class SinkContract(Contract):
         harness.wait(lambda: epochs[-1] != first, "`data_epoch` did not change when the system lost its data.")
         harness.wait_for(target.read, expected, "The records were not written again after the system had lost them.")
 
+    def test_sink_keeps_its_identity_and_its_marks(self, harness: Harness, target: Target) -> None:
+        expected: dict[str, Item] = {"A": ("Kettle", 1)}
+
+        def add_records() -> None:
+            harness.start(target)
+            harness.put(expected)
+            harness.wait_for(target.read, expected, "A new record did not arrive.")
+            harness.stop()
+
+        assert_identity_lasts(harness, target, add_records)
+        assert target.read() == expected, "A mark has changed the records."
+
+    def test_sink_looks_rows_up_and_puts_them_back(self, harness: Harness, target: Target) -> None:
+        """One row is overwritten and one deleted.  Once they are back, the hub's writes must still take effect."""
+        with harness.connector(target) as connector:
+            if not connector.can("look_up"):
+                pytest.skip("The connector has no `look_up`.")
+            assert connector.can("put_back"), "The connector has `look_up`, so it needs `put_back` too."
+        old: dict[str, Item] = {"A": (AWKWARD_TITLE, 1), AWKWARD_KEY: ("Pot", 2)}
+        harness.start(target)
+        harness.put(old | {"C": ("Gone", 3)})
+        harness.wait_for(target.read, old | {"C": ("Gone", 3)}, "New records did not arrive.")
+        harness.node.delete("item:C")
+        harness.wait_for(target.read, old, "A deletion did not arrive.")
+        harness.wait(lambda: any(write.deleted for write in harness.probe.writes), "`write` did not return.")
+        harness.stop()
+        last = {write.key: write for write in harness.probe.writes}
+        deletion = Write(AWKWARD_KEY, last[AWKWARD_KEY].key_data, {}, {}, deleted=True)
+        with harness.connector(target) as connector:
+            contents = _contents(connector, last["C"], last["A"], deletion)
+        assert target.read() == old, "`look_up` has changed the records."
+
+        harness.start(target)
+        harness.put({"A": ("New", 4)})
+        harness.node.delete(f"item:{AWKWARD_KEY}")
+        harness.wait_for(target.read, {"A": ("New", 4)}, "Changes did not arrive.")
+        harness.stop()
+        for failure in ("`put_back` did not make the rows what they were.", "A repeat of `put_back` did harm."):
+            with harness.connector(target) as connector:
+                results = connector.put_back(connector.flows[0], contents)
+            assert [result.status for result in results] == ["ok", "ok"], f"{failure} It returned {results}."
+            harness.wait_for(target.read, old, failure)
+
+        harness.start(target)
+        harness.put({"A": ("Newer", 5)})
+        harness.wait(lambda: target.read().get("A") == ("Newer", 5), "A write after `put_back` did not take effect.")
+
     def test_sink_survives_an_outage(self, harness: Harness, target: Target) -> None:
         outage, probe = needed(target, "outage"), harness.probe
         harness.start(target)
@@ -126,6 +176,25 @@ class SinkContract(Contract):
         harness.put({"B": expected["B"]})
         harness.wait_for(target.read, expected, "A record that was refused did not arrive after its correction.")
         harness.wait(lambda: not harness.dead_letters(), "The dead letter stayed after the record's correction.")
+
+
+def _contents(connector: Connector, absent: Write, present: Write, deletion: Write) -> list[object]:
+    """Of the rows of the last two writes, as the hub would load them from its store."""
+    __tracebackhide__ = True
+    try:
+        rows = connector.look_up(connector.flows[0], [absent, present, deletion])
+    except NotImplementedError:
+        pytest.skip("The flow destroys nothing.")
+    assert len(rows) == 3 and rows[0] is None, "`look_up` must return None for a write whose row is absent."
+    found = [row for row in rows if isinstance(row, WholeRow)]
+    assert len(found) == 2, "`look_up` must return a WholeRow for each row that exists, even without `Write.ref`."
+    assert {name: str(found[0].data.get(name)) for name in present.data} == {
+        name: str(value) for name, value in present.data.items()
+    }, "`WholeRow.data` differs from what was written. It must have the shape of a scan's event."
+    try:
+        return [codec.unpack(codec.pack(row.content)) for row in found]
+    except (TypeError, ValueError) as error:
+        raise AssertionError(f"`WholeRow.content` cannot be stored: {error}") from None
 
 
 def _next_epoch(harness: Harness) -> str:

@@ -10,6 +10,7 @@ from crdtsync.hub import Connector, Page, Range
 from crdtsync.hub.connector_faults import check_range
 from crdtsync.testing.connectors.fixtures import Item, NotApplicable, Origin, assume, deletes, needed, optional
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
+from crdtsync.testing.connectors.identities import assert_identity_lasts
 
 SCAN_INTERRUPTIONS = 3
 RANGES_MAX = 100
@@ -32,6 +33,22 @@ class SourceContract(Contract):
             del expected["A-1"]
             harness.wait_for(harness.items, expected, "A deletion did not reach the store.")
         assert_check_passes(harness, origin)
+
+    def test_source_keeps_its_identity_and_its_marks(self, harness: Harness, origin: Origin) -> None:
+        """A mark must not reach the hub as a record."""
+        expected: dict[str, Item] = {"A": ("Kettle", 1)}
+
+        def add_records() -> None:
+            harness.start(origin)
+            harness.wait_until_reading(origin)
+            _put(origin, expected)
+            harness.wait_for(harness.items, expected, "A new record did not reach the store.")
+            harness.stop()
+
+        assert_identity_lasts(harness, origin, add_records)
+        harness.start(origin)
+        _put(origin, {"B": ("Pot", 2)})
+        harness.wait_for(harness.items, expected | {"B": ("Pot", 2)}, "The store has the wrong records after a mark.")
 
     def test_source_brings_what_was_there(self, harness: Harness, origin: Origin) -> None:
         """A scan is interrupted after its first pages, and must go on from their positions."""
