@@ -52,12 +52,14 @@ nav:
       - guide/import-export.md
       - guide/hub.md
       - guide/hub-databases.md
+      - guide/hub-plan.md
       - guide/hub-transactions.md
       - guide/hub-ids.md
       - guide/hub-stock.md
       - guide/hub-orders.md
       - guide/hub-operations.md
       - guide/hub-verification.md
+      - guide/hub-identity.md
       - guide/hub-history.md
       - guide/hub-changes.md
       - guide/hub-derived.md

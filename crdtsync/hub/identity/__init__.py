@@ -13,6 +13,7 @@ The hub stores each system's identifiers and leaves a mark in it, whose counter 
 | `known`     | what the hub stores about a system                                |
 | `judgement` | the rules by which a system is recognised.  It reads nothing      |
 | `checks`    | applies them without changing anything, for any process           |
+| `mix_ups`   | what `hub check` can tell without the hub's state                 |
 | `questions` | the conflict that asks whether a system has moved                 |
 | `guard`     | applies them to each connection of a running hub, and acts        |
 | `witnesses` | the sources whose marks have not been seen since the start        |

@@ -25,6 +25,8 @@ from crdtsync.hub.pipeline import Pipeline
 log = logging.getLogger("crdtsync.hub")
 
 QUOTA_SECONDS = 60.0  # for which one look serves all threads, where requests use up a quota
+RELOAD_SECONDS = 60.0  # for which a database that has lost its mark gets none, if its ids can do without
+REFUSED_SECONDS = 600.0  # before a mark is offered again to a system that has refused one
 
 
 class InDoubt(Unavailable):
@@ -42,6 +44,7 @@ class Guard:
         self._passed_at: float | None = None  # by the monotonic clock; None before the first time
         self._reserved_at: float | None = None  # when the counter of the next mark was stored
         self._is_mark_due = True
+        self._no_mark_before = 0.0  # by the monotonic clock
         self.doubt = ""  # while there is one, no thread may use the system
 
     def admit(self, connector: Connector, *, has_failed: bool) -> None:
@@ -102,10 +105,16 @@ class Guard:
             known.save(self._store, self._system, after)
         self._question.withdraw(f"The known {self._system} answers again.")
         self._pipeline.witnesses.heard(self._system, has_mark=bool(after.left))
+        if verdict.kind in ("doubt", "successor"):
+            self._no_mark_before = 0
         self._is_mark_due |= verdict.kind != "same" or after.counter != (before or after).counter
-        if self._is_mark_due and not _may_be_reloading(connector, before, found):
+        # A dump that is being loaded brings the table of marks, and fails if the hub has created that meanwhile.
+        may_be_loading = verdict.kind == "went back" and not (after.left or connector.keeps_only_copies)
+        if may_be_loading and found.ids and found.are_ids_unique:
+            self._no_mark_before = time.monotonic() + RELOAD_SECONDS
+        if self._is_mark_due and not (may_be_loading and found.is_empty):
             self._leave_mark(connector)
-        self.doubt = ""
+        self._is_mark_due, self.doubt = False, ""
 
     def _judge_by_other_positions(self, found: Identity) -> Verdict:
         """A target has no position of its own.  It may be the very server that another system's log came from."""
@@ -162,9 +171,8 @@ class Guard:
 
     def _leave_mark(self, connector: Connector) -> None:
         """A counter is on disk, and with the standbys, before it is used.  Otherwise a crash would be a restore."""
-        self._is_mark_due = False
         current = known.load(self._store, self._system)
-        if current is None or not connector.can("leave_mark"):
+        if current is None or not connector.can("leave_mark") or time.monotonic() < self._no_mark_before:
             return
         if self._reserved_at is None or current.counter <= current.left:
             known.save(self._store, self._system, current := replace(current, counter=current.counter + 1))
@@ -175,9 +183,5 @@ class Guard:
             self._reserved_at = None
             if connector.leave_mark(Mark(current.hub, self._system, current.counter)):
                 known.save(self._store, self._system, replace(current, left=current.counter))
-
-
-def _may_be_reloading(connector: Connector, before: Known | None, found: Identity) -> bool:
-    """A dump that is being loaded into an emptied database brings the table of marks, and fails if that exists."""
-    has_lost_mark = before is not None and before.counter > 0 and not before.counter_in(found)
-    return has_lost_mark and found.is_empty and not connector.keeps_only_copies
+            elif not current.left and current.instance:  # the role may not, unless the database does not exist yet
+                self._no_mark_before = time.monotonic() + REFUSED_SECONDS

@@ -15,6 +15,9 @@ from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
+from crdtsync.hub.identities import Identity
+from crdtsync.hub.identity import mix_ups
+from crdtsync.hub.identity.checks import identify
 from crdtsync.hub.ids.checks import problems as id_problems
 from crdtsync.hub.leases.settings import coordinator_for
 from crdtsync.hub.spec import HubConfig
@@ -38,8 +41,9 @@ def check(
         return
     yield from _file(config)
     yield from check_coordinator(config) if connect else ()
+    answers: dict[str, Identity] = {}
     for name in config.systems:
-        yield from check_system(config, name, connect=connect)
+        yield from check_system(config, name, connect=connect, answers=answers)
 
 
 def check_coordinator(config: HubConfig) -> Iterator[Row]:
@@ -58,9 +62,14 @@ def check_coordinator(config: HubConfig) -> Iterator[Row]:
         yield _finding("ok", where, "", f"The hub can keep its leases in {config.hub.coordination}.")
 
 
-def check_system(config: HubConfig, name: str, *, connect: bool = True) -> Iterator[Row]:
-    """The findings of `check` for one system of a valid file."""
-    problems = _system(config, name, connect)
+def check_system(
+    config: HubConfig, name: str, *, connect: bool = True, answers: dict[str, Identity] | None = None
+) -> Iterator[Row]:
+    """The findings of `check` for one system of a valid file.
+
+    `answers` has the identities of the systems that were checked before, and gets this one's.
+    """
+    problems = _system(config, name, connect, {} if answers is None else answers)
     for problem in problems:
         where = config.where(*keys_of(config, name, problem))
         yield _finding("warning" if problem.warning else "error", where, name, config.redact(problem.message))
@@ -102,7 +111,7 @@ def _connected(connector: Connector) -> Iterator[Problem]:
             yield problem
 
 
-def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
+def _system(config: HubConfig, name: str, connect: bool, answers: dict[str, Identity]) -> list[Problem]:
     system, found = config.systems[name], []
     has_leases = config.hub.coordination != "majority"
     if len(set(system.nodes)) == 2 and system.quorum and not has_leases:
@@ -121,6 +130,10 @@ def _system(config: HubConfig, name: str, connect: bool) -> list[Problem]:
                 if problem not in found:
                     found.append(problem)
             found += connector.check_fence() if connect and has_leases else []
+            if connect and (identity := identify(connector)) is not None:
+                found += mix_ups.shared_tables(config, name, identity, answers)
+                found += mix_ups.own_rows(config, connector, identity)
+                answers[name] = identity
     except Unavailable as error:
         found.append(Problem(str(error)))
     except Exception as error:

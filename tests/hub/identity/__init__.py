@@ -1,0 +1,1 @@
+"""Which system answers at an address, and whether the hub itself was restored."""

@@ -1,0 +1,279 @@
+"""Identities and marks in real databases."""
+
+import shutil
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+import crdtsync
+from crdtsync.hub.identity import known
+from crdtsync.hub.identity.restores import RESTORED
+from crdtsync.hub.operations.check import check
+from tests.hub.helpers import ready, until
+from tests.hub.identity.support import all_conflicts, confirm, conflicts, questions, until_healthy
+from tests.hub.ids.databases import MariaDB, Postgres, SQLite, errors, hub_file, until_names
+from tests.hub.servers import mysql, postgres
+from tests.hub.servers.pgbouncer import PgBouncer
+
+long = pytest.mark.long
+ONE_WAY = {"erp": "in", "copy": "out"}
+
+
+class Site:
+    """Makes databases of one kind, which share a server."""
+
+    def __init__(self, kind, request, folder, stack):
+        self.kind, self.folder, self.stack, self.count = kind, folder, stack, 0
+        self.server = None if kind == "sqlite" else request.getfixturevalue(f"{kind}_server")
+
+    def new(self, system):
+        if self.server is None:
+            self.count += 1
+            (folder := self.folder / str(self.count)).mkdir()
+            return SQLite(system, folder)
+        name = self.server.create_database()
+        self.stack.callback(self.server.drop_database, name)
+        is_postgres = self.kind == "postgres"
+        return Postgres(system, self.server.dsn(name)) if is_postgres else MariaDB(system, self.server.url(name))
+
+    def dump(self, db):
+        if self.kind == "sqlite":
+            db(f"VACUUM INTO '{(path := self.folder / 'dump')}'")
+            return path.read_bytes()
+        if self.kind == "postgres":
+            return run(self.server.bin / "pg_dump", "--clean", "--if-exists", db.dsn)
+        return run("mariadb-dump", *self._client(db))
+
+    def load(self, db, dump):
+        if self.kind == "sqlite":
+            (self.folder / "loaded").write_bytes(dump)
+            (self.folder / "loaded").rename(db.path)
+        elif self.kind == "postgres":
+            run(self.server.bin / "psql", "-v", "ON_ERROR_STOP=1", db.dsn, input=dump)
+        else:
+            run("mariadb", *self._client(db), input=dump)
+
+    def _client(self, db):
+        return ["--no-defaults", "-h127.0.0.1", f"-P{self.server.port}", "-uroot", db.url.rpartition("/")[2]]
+
+
+def run(*command, input=None):
+    return subprocess.run(command, input=input, check=True, capture_output=True).stdout
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=long), pytest.param("mariadb", marks=long)])
+def site(request, tmp_path):
+    with ExitStack() as stack:
+        yield Site(request.param, request, tmp_path, stack)
+
+
+def one_way(*databases):
+    return hub_file(*databases, entity="", directions=ONE_WAY)
+
+
+def copying(hub, erp, copy):
+    for db in (erp, copy):
+        db.create()
+    erp("INSERT INTO customers (name) VALUES ('Ada')")
+    running = ready(hub(one_way(erp, copy)))
+    until_names([copy], "Ada")
+    return running
+
+
+def test_swapped_addresses_change_nothing(site, hub):
+    erp, copy = site.new("erp"), site.new("copy")
+    copying(hub, erp, copy).stop()
+    erp("UPDATE customers SET name = 'Ben'")
+    erp.name, copy.name = "copy", "erp"
+    running = hub(one_way(copy, erp))
+    assert all("Were the addresses exchanged?" in row["reason"] for row in questions(running, 2))
+    running.stop()
+    erp.name, copy.name = "erp", "copy"
+    running = hub(one_way(erp, copy))
+    until_names([erp, copy], "Ben")
+    until_healthy(running)
+
+
+def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
+    office, till = site.new("office").create(), site.new("till").create()
+    office.add("Ada")
+    till.add("Ben")
+    running = ready(hub(hub_file(office, till)))
+    until_names([office, till], "Ada", "Ben")
+    until_healthy(running)
+    running.stop()
+    site.load(moved := site.new("till"), site.dump(till))
+    office.add("Cleo")
+    running = hub(hub_file(office, moved))
+    (question,) = questions(running)
+    assert "the latest mark of this hub" in question["reason"] and moved.names() == ["Ada", "Ben"]
+    confirm(running, question)
+    until_names([office, moved], "Ada", "Ben", "Cleo")
+    moved.add("Dev")
+    until_names([office, moved], "Ada", "Ben", "Cleo", "Dev")
+    until_healthy(running)
+    assert all_conflicts(running) == ["identity"]
+
+
+def test_an_older_dump_in_a_running_source_is_a_restore(site, hub):
+    erp, copy = site.new("erp"), site.new("copy")
+    running = copying(hub, erp, copy)
+    dump, before = site.dump(erp), known.load(running.pipeline.state, "erp").counter
+    erp.add("Ben")
+    until_names([copy], "Ada", "Ben")
+    until(lambda: erp.add("Eve") and known.load(running.pipeline.state, "erp").left > before)
+    site.load(erp, dump)
+    until(lambda: conflicts(running))
+    assert all_conflicts(running) == ["restore"] and "Ben" in copy.names()
+
+
+def test_a_restored_hub_reverts_nothing(site, hub, tmp_path):
+    both = office, till = site.new("office").create(), site.new("till").create()
+    text = hub_file(*both)
+    office.add("Ada", "Ben")
+    with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)):
+        until_names(both, "Ada", "Ben")
+    shutil.copytree(tmp_path / "node", tmp_path / "older")
+    with crdtsync.open(tmp_path / "node") as node, hub(text, node=node) as running:
+        office("DELETE FROM customers WHERE name = 'Ben'")
+        till("UPDATE customers SET name = 'Ida' WHERE name = 'Ada'")
+        office.add("Cleo")
+        till.add("Dev")
+        until_names(both, "Ida", "Cleo", "Dev")
+        until_healthy(running)
+        assert running.pipeline.state.rows.get(RESTORED) is None
+    with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
+        until(lambda: running.pipeline.state.rows.get(RESTORED))
+        until_healthy(running)
+        till.add("Eve")
+        until_names(both, "Ida", "Cleo", "Dev", "Eve")
+
+
+def test_check_reports_one_database_under_two_names_and_a_targets_own_rows(site, tmp_path):
+    erp, copy, path = site.new("erp").create(), site.new("copy").create(), tmp_path / "hub.toml"
+
+    def findings(text):
+        path.write_text(text)
+        return " ".join(f"{row['level']}: {row['message']}" for row in check(path))
+
+    assert "already has rows" not in findings(one_way(erp, copy))
+    copy.add("Own")
+    assert "warning: copy already has rows in customers" in findings(one_way(erp, copy))
+    assert "already has rows" not in findings(one_way(erp, copy) + 'existing = "ask"')
+    copy.settings = erp.settings
+    assert "error: copy and erp are the same database" in findings(one_way(erp, copy))
+
+
+def test_the_rows_of_a_target_without_the_mark_are_not_the_hubs(hub, tmp_path):
+    erp, copy, new = (SQLite(name, tmp_path) for name in ("erp", "copy", "new"))
+    copying(hub, erp, copy).stop()
+    erp.add("Ben")
+    new.name = "copy"
+    new.create().add("Own")
+    running = hub(one_way(erp, new) + 'existing = "ask"')
+    confirm(running, *questions(running))
+    until(lambda: [row["kind"] for row in conflicts(running)] == ["existing"])
+    until_names([new], "Own", "Ben")
+
+
+def test_a_file_that_is_replaced_under_a_running_hub_is_not_written(hub, tmp_path):
+    erp, copy, other = (SQLite(name, tmp_path) for name in ("erp", "copy", "other"))
+    other.create().add("Own")
+    running = copying(hub, erp, copy)
+    until_healthy(running)
+    copy("PRAGMA wal_checkpoint(TRUNCATE)")
+    other.path.rename(copy.path)
+    erp("UPDATE customers SET name = 'Ben'")
+    assert [row["kind"] for row in questions(running)] == ["identity"] and copy.names() == ["Own"]
+
+
+@long
+def test_a_role_that_may_not_leave_a_mark_works_without(hub, postgres_server, tmp_path):
+    name = postgres_server.create_database()
+    erp, copy = SQLite("erp", tmp_path).create(), Postgres("copy", postgres_server.dsn(name)).create()
+    copy(f"CREATE ROLE {name} LOGIN; GRANT ALL ON customers TO {name}; REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+    erp.add("Ada")
+    running = hub(one_way(erp, Postgres("copy", postgres_server.dsn(name, name))))
+    until_names([copy], "Ada")
+    until_healthy(running)
+    assert copy("SELECT to_regclass('crdtsync_hubs')") == [(None,)]
+
+
+@long
+@pytest.mark.parametrize("what", ["standby", "clone", "promoted clone"])
+def test_at_a_new_address_a_standby_passes_and_a_clone_does_not(hub, tmp_path, what):
+    with postgres.PostgresServer() as primary:
+        erp, copy = Postgres("erp", primary.dsn()), SQLite("copy", tmp_path)
+        running = copying(hub, erp, copy)
+        with primary.backup(standby=what != "clone") as second:
+            other = Postgres("erp", second.dsn())
+            if what == "standby":
+                primary.stop()
+            if what != "clone":
+                other("SELECT pg_promote()")
+            if what == "promoted clone":
+                promoted = other("SELECT extract(epoch FROM now())")[0][0]
+                touch = "UPDATE customers SET email = clock_timestamp()"
+                until(lambda: erp(touch) or known.load(running.pipeline.state, "erp").busy > promoted + 1)
+            running.stop()
+            other("UPDATE customers SET name = 'Ben'")
+            running = hub(one_way(other, copy))
+            if what == "standby":
+                until_names([copy], "Ben")
+                until_healthy(running)
+            else:
+                assert [row["kind"] for row in questions(running)] == ["identity"] and copy.names() == ["Ada"]
+            running.stop()
+
+
+@long
+@pytest.mark.parametrize("kind", [mysql.MariaDBServer, mysql.MySQLServer])
+def test_a_replica_takes_over_unasked(hub, tmp_path, kind):
+    with kind(server_id=1) as primary, kind(server_id=2) as replica:
+        if kind is mysql.MariaDBServer:
+            source = f"MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={primary.port}, MASTER_USER='root', "
+            mysql.execute(replica.url(), f"CHANGE {source} MASTER_USE_GTID=slave_pos; START REPLICA")
+        else:
+            source = f"SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={primary.port}, SOURCE_USER='root', "
+            mysql.execute(replica.url(), f"CHANGE REPLICATION {source} SOURCE_AUTO_POSITION=1; START REPLICA")
+        name = primary.create_database()
+        erp, copy = MariaDB("erp", primary.url(name)), SQLite("copy", tmp_path)
+        copying(hub, erp, copy).stop()
+        erp("CREATE TABLE last (id int PRIMARY KEY)")
+        until(lambda: mysql.execute(replica.url(), "SELECT 1 FROM information_schema.tables WHERE table_name = 'last'"))
+        mysql.execute(replica.url(), "STOP REPLICA")
+        (other := MariaDB("erp", replica.url(name)))("UPDATE customers SET name = 'Ben'")
+        running = hub(one_way(other, copy))
+        until_names([copy], "Ben")
+        until_healthy(running)
+        running.stop()
+
+
+@long
+def test_a_hub_without_identities_notices_swapped_addresses_by_its_position(hub, tmp_path):
+    with postgres.PostgresServer() as first, postgres.PostgresServer() as second:
+        erp, copy = Postgres("erp", first.dsn()), Postgres("copy", second.dsn())
+        (running := copying(hub, erp, copy)).stop()
+        running.pipeline.state.rows.delete_all([known.KNOWN + "erp", known.KNOWN + "copy"])
+        running = hub(one_way(Postgres("erp", second.dsn()), Postgres("copy", first.dsn())))
+        questions(running, 2)
+        running.stop()
+        until_healthy(running := hub(one_way(erp, copy)))
+        running.stop()
+
+
+@pytest.mark.parametrize("mode", ["transaction", "session"])
+def test_a_pooler_that_shares_sessions_is_refused_before_anything_is_set(hub, postgres_server, tmp_path, mode):
+    name, settings = postgres_server.create_database(), "SELECT name, setting FROM pg_settings"
+    erp, copy = SQLite("erp", tmp_path).create(), Postgres("copy", postgres_server.dsn(name)).create()
+    erp.add("Ada")
+    with PgBouncer(postgres_server, mode) as pool:
+        pooled = Postgres("copy", pool.dsn(name))
+        before, running = pooled(settings), hub(one_way(erp, pooled))
+        if mode == "session":
+            until_names([copy], "Ada")
+        else:
+            until(lambda: "pool_mode = session" in errors(running))
+        assert pooled(settings) == before
+        running.stop()
