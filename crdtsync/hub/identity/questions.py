@@ -98,4 +98,6 @@ class Question:
 
 
 def _digest(found: Identity) -> str:
-    return state.digest(sorted(found.ids.items()), found.address, found.history, sorted({m.hub for m in found.marks}))
+    """Where ids prove little, a restart counts as another system too."""
+    instance = "" if found.ids and found.are_ids_unique else found.instance
+    return state.digest(sorted(found.ids.items()), found.address, found.history, instance)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from typing import Any
 
 from crdtsync.hub import state
 from crdtsync.hub.logs import queues, verifications
@@ -78,8 +79,8 @@ def _is_verified(pipeline: Pipeline, flow: Flow) -> bool:
     return has_report and flow.verify
 
 
-def _backfill_of(store: State, flow: Flow) -> dict[str, float] | None:
-    row: dict[str, float] | None = store.rows.get(state.BACKFILLS + flow.name)
+def _backfill_of(store: State, flow: Flow) -> dict[str, Any] | None:
+    row: dict[str, Any] | None = store.rows.get(state.BACKFILLS + flow.name)
     return row
 
 

@@ -21,8 +21,9 @@ from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import quote
 
 SERVER_VERSION_MIN = 14_0000  # pgoutput passes on logical messages, which mark the hub's own writes
+# Not set when connecting, because PgBouncer would leave it to the next client that has no name.
+NAME = "SELECT set_config('application_name', 'crdtsync', false) WHERE current_setting('application_name') = ''"
 CONNECTION_DEFAULTS = {
-    "application_name": "crdtsync",
     "connect_timeout": 10,
     "keepalives_idle": 15,
     "keepalives_interval": 5,
@@ -213,7 +214,7 @@ class Database:
         if factory is None:  # no pooler shares a replication connection
             poolers.require_own_session(connection, self._open)
         cursor = connection.cursor()
-        cursor.execute(f"SET statement_timeout = {int(self.settings.timeout * 1000)}; {SESSION}; {PROCESS}")
+        cursor.execute(f"SET statement_timeout = {int(self.settings.timeout * 1000)}; {SESSION}; {NAME}; {PROCESS}")
         if self.process not in (None, cursor.fetchone()):
             raise hub_marks.replaced()
         return connection

@@ -40,7 +40,7 @@ def _share_sessions(first: Any, second: Any) -> bool:
     """Whether a client's session changes, or serves the other too."""
     seen: dict[Any, set[int]] = {first: set(), second: set()}
     for connection in seen:
-        # Some proxies keep a session for a client once it has set something.  PgBouncer keeps this one per client.
+        # Some proxies keep a session for a client once it has set something.  This changes nothing.
         connection.cursor().execute("SET application_name = %s", (_application_name(connection),))
     for connection in (first, first, second, second) * ROUNDS:
         seen[connection].add(_process_id(connection))
