@@ -168,7 +168,7 @@ class Gate:
     ) -> None:
         difference = "" if row is None or write.deleted else self._difference(write, row)
         is_harmless = row is None or not (write.deleted or difference)
-        if claim is not None and (is_harmless or (claim.is_own and (write.erase or not write.deleted))):
+        if claim is not None and (is_harmless or self._ends_claim(write, cause, claim)):
             decisions.adopted.append(write.key)
             claim = None
         if row is None or is_harmless or (write.erase and claim is None):
@@ -181,6 +181,13 @@ class Gate:
             decisions.results[write.key] = WITHHELD
         else:
             self._decide_foreign(write, cause, row, claim, difference, decisions)
+
+    def _ends_claim(self, write: Write, cause: Cause, claim: Claim) -> bool:
+        """Whether the hub no longer wants to delete a row of its own, or now wants that because its source has."""
+        if not claim.is_own:
+            return False
+        is_reported = cause == "event" and claim.cause == "changed file" and not self._exists(write.key)
+        return write.erase or not write.deleted or is_reported
 
     def _decide_own(
         self, connector: Connector, write: Write, cause: Cause, row: WholeRow, decisions: _Decisions

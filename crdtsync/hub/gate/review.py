@@ -213,7 +213,7 @@ class Review:
             return
         for keys in chunks(held, 100):
             self._restore_records(keys)
-            self._update({key: held[key] for key in keys}, lambda claim: replace(claim, status="spared"))
+            self._claims.drop(keys)
 
     def _restore_records(self, keys: list[str]) -> None:
         """From the rows that the system has kept, by an undo of their deletion."""

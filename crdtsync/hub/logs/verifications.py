@@ -57,6 +57,7 @@ class Report(Struct):
     unlisted: str = ""  # why the system cannot list the flow's records, if that has shown only once connected
     request: str | None = None  # the last one of an operator that has been carried out
     epoch: str | None = None  # see `Connector.data_epoch`
+    former: str = ""  # with `has_changed`, the fingerprint at that pass
 
 
 def open_gap(store: State, flow: str) -> OpenGap | None:
@@ -92,7 +93,10 @@ def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
 def begin_report(store: State, flow: str, fingerprint: str) -> Report:
     """The flow's report.  A flow that is new or has changed gets an empty one."""
     if (report := load_report(store, flow, fingerprint)) is None:
-        report = Report(fingerprint, time.time(), has_changed=store.logs.get(state.VERIFIED + flow) is not None)
+        report = Report(fingerprint, time.time())
+        if (earlier := store.logs.get(state.VERIFIED + flow)) is not None:
+            report.former = earlier.get("former", "") if earlier["has_changed"] else earlier["fingerprint"]
+            report.has_changed = report.former != fingerprint  # otherwise a mistake was corrected
         store_report(store, flow, report)
     return report
 

@@ -53,7 +53,7 @@ class TwoWay:
                 levels = self.levels.plan(work, record, link)
                 if intent := self._consider(plan, record, link, levels, force, earlier):
                     wanted.append((record, link, intent))
-                elif link.refused and not (record.merged.exists or link.exists):
+                elif link.refused and _is_refusal_moot(record.merged, link):
                     self._forget_refusal(work, record, link)
             for record, link, intent in () if plan.refs or plan.catch_up else wanted:
                 if item := self._item(record, link, intent):
@@ -64,7 +64,7 @@ class TwoWay:
         return plan
 
     def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
-        """The record is deleted and the system lacks it, so no later write would remove its dead letter."""
+        """No later write would remove its dead letter."""
         link.refused = {}
         self._store_link(record, [])
         self.failures.remove(work, record.key)
@@ -266,3 +266,8 @@ class TwoWay:
         record.dirty[self._route.link_prefix] = self._route.rules
         if edited:
             record.touch(edited)
+
+
+def _is_refusal_moot(merged: Merged, link: Link) -> bool:
+    """Whether the record is deleted and the system lacks it, or has come back since its deletion was refused."""
+    return link.refused.get(EXISTS) is False if merged.exists else not link.exists

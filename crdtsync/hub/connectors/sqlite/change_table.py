@@ -26,6 +26,9 @@ NOW = "round((julianday('now') - 2440587.5) * 86400, 3)"
 ROW_OPS = ("insert", "update", "delete")
 GAP = "rescan"  # the `op` of a row that stands for changes that were not recorded
 NO_GAP = "[]"  # the `layout` of such a row if it takes the place of a change that was discarded
+# The reasons of the gaps after which a table may still be being loaded.
+MOVED = "Another table has taken the place of the table {}."
+REBUILT = "The table {} was built again, or the hub's triggers on it were dropped."
 JUMP_MIN = 10**9  # scans and writes have seen versions beyond the stream's position
 
 parsed_layout = lru_cache(maxsize=256)(json.loads)
@@ -177,4 +180,4 @@ def gap_of(change: Row) -> Gap:
     if not change[4]:
         return Gap("Changes were made while no trigger recorded them.")
     resource, reason, kind = json.loads(change[4])
-    return Gap(reason, kind, resource)
+    return Gap(reason, kind, resource, is_replaced=reason in (MOVED.format(resource), REBUILT.format(resource)))

@@ -16,7 +16,7 @@ from xxhash import xxh3_64_hexdigest
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import literal, quote
-from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of, parsed_layout
+from crdtsync.hub.connectors.sqlite.change_table import MOVED, REBUILT, ROW_OPS, ChangeTable, event_of, parsed_layout
 from crdtsync.hub.connectors.sqlite.layout import layout_of
 from crdtsync.hub.connectors.sqlite.triggers import Triggers, same_key
 from crdtsync.hub.spec import Flow
@@ -99,9 +99,9 @@ class Installation:
             return f"The changes of the table {table} were not recorded for some time."
         found = [self._installed[name] for name in map(triggers.name, ROW_OPS) if name in self._installed]
         if self._has_moved(table):
-            return f"Another table has taken the place of the table {table}."
+            return MOVED.format(table)
         if len(found) < len(ROW_OPS) or any(self._view_place and each.place > self._view_place for each in found):
-            return f"The table {table} was built again, or the hub's triggers on it were dropped."
+            return REBUILT.format(table)
         if self._digests is None:
             is_same = triggers.description in found[0].statement
         else:

@@ -1,0 +1,29 @@
+"""The tests in this folder share their servers."""
+
+import pytest
+
+from crdtsync.hub.gate import review
+from crdtsync.hub.verification import budget, passes, verifier
+from tests.hub.gate.site import Site
+from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
+from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.whole_databases.conftest import database  # noqa: F401
+
+
+@pytest.fixture
+def site(database, hub, monkeypatch):  # noqa: F811
+    """`site(kind, kind)` has a source `erp` and a target `shop`."""
+    monkeypatch.setattr(budget, "SHARE", 1)
+    monkeypatch.setattr(passes, "COMMIT_SLACK", 0.05)
+    monkeypatch.setattr(verifier, "QUIET_SECONDS", 0.3)
+    monkeypatch.setattr(review, "QUIET_SECONDS", 0.3)
+    monkeypatch.setattr(review, "AGAIN_SECONDS", 0.3)
+    made = []
+
+    def make(source="sqlite", target="sqlite"):
+        made.append(Site(hub, database(source, "erp"), database(target, "shop")))
+        return made[-1]
+
+    yield make
+    for each in made:
+        each.stop()
