@@ -79,6 +79,15 @@ class TestShopify:
         assert shop.products() == {"A": {"title": "Theirs", "price": 5, "stock": 7}}
         assert shop.metafields("A")["custom.material"][1] == "Oak"
 
+    def test_a_sale_stays_if_the_write_has_not_changed_the_stock(self, shop):
+        shop.add_product("A", "Theirs", "5", 10)
+        with connect(shop, 'map = { title = "title", stock = "stock" }') as connector:
+            ours = Write("A", {"sku": "A"}, {"title": "Ours", "stock": 10}, {"title": "Ours"})
+            _, contents = destroy(connector, ours)
+            shop.sell({"A": 3})
+            put_back(connector, contents)
+        assert shop.products() == {"A": {"title": "Theirs", "price": 5, "stock": 7}}
+
     def test_a_value_that_a_first_write_leaves_alone_is_no_difference(self, shop):
         shop.add_product("A", "Lamp", "5", 10)
         with connect(shop, self.TITLES) as connector:

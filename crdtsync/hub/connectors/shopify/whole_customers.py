@@ -29,10 +29,14 @@ def look_up(reader: Reader, writes: Sequence[Write]) -> list[WholeRow | None]:
     found = {each: event for each in customers if (event := each.result.event) and not event.deleted}
     deleted = extras.read(reader.api, extras.CUSTOMER, [found[each].ref for each in found if each.write.deleted])
     rows = {
-        each: WholeRow(event.data, Content(data=event.data, written=list(each.values), deleted=deleted.get(event.ref)))
+        each: WholeRow(event.data, Content(data=event.data, written=_written(each), deleted=deleted.get(event.ref)))
         for each, event in found.items()
     }
     return [rows.get(each) for each in customers]
+
+
+def _written(customer: Customer) -> list[str]:
+    return [name for name in customer.values if name in customer.write.changed]
 
 
 def put_back(reader: Reader, contents: Sequence[Any]) -> list[Result]:

@@ -1,8 +1,8 @@
 """Products and customers as they are before the hub changes or deletes them, and putting them back.
 
-Where the shop still has the item, even in its trash, only the fields that the flow writes are put back.  The hub has
-changed no others, and a stock level that it does not write has moved on since.  An item that is gone is created again
-with all that the API takes, and gets a new id.
+Where the shop still has the item, even in its trash, only the fields that the hub has written are put back.  It has
+changed no others, and a stock level may have moved on since.  An item that is gone is created again with all that the
+API takes, and gets a new id.
 """
 
 from __future__ import annotations
@@ -90,8 +90,9 @@ def _variations(api: Api, product: Event, apart_from: set[int]) -> list[Item]:
 
 
 def _written(flow: Flow, write: Write) -> list[str]:
+    """After a deletion, the flow may take the product out of the trash, and write any of its fields."""
     paths = (expressions.plain_path(path) for name, path in flow.map.items() if name not in flow.read_only)
-    names = {path[0] for path in paths if path} | write.data.keys()
+    names = {path[0] for path in paths if path} if write.deleted else set(write.changed)
     return sorted(names | {"manage_stock"} if STOCK in names else names)
 
 

@@ -1,8 +1,8 @@
 """Variants as they are before the hub changes or deletes them, and putting them back.
 
-Where the shop still has the variant, only the fields that the flow writes are put back.  The hub has changed no others,
-and a stock level that it does not write has moved on since.  A deleted variant is created again, in its product if that
-is still there, and gets a new id.
+Where the shop still has the variant, only the fields that the hub has written are put back.  It has changed no others,
+and a stock level may have moved on since.  A deleted variant is created again, in its product if that is still there,
+and gets a new id.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Variants:
 
     def _written(self, write: Write, data: Node) -> Node:
         """An event has only those levels and metafields that a flow maps."""
-        names = {path[0] for _, path in written_paths(self._flow) if path} | write.data.keys()
+        names = {path[0] for _, path in written_paths(self._flow) if path} if write.deleted else set(write.changed)
         written = {name: data[name] for name in names & data.keys() if name in (*WRITABLE, "levels", *METAFIELD_ROOTS)}
         for name in self._flow.read_only:
             written = _without(written, path_of(self._flow.map.get(name, "")))
@@ -114,6 +114,8 @@ class Variants:
         if not item.id:
             return Result("rejected", f"{sku!r} was not put back. {item.result.reason}")
         (result,) = self._writer.write([replace(item.write, ref=item.id)], self._kept, creates=False, tracked=())
+        if deleted and item.id != ref:  # an earlier call has created it, and may have been interrupted
+            self._finish(Task(item.write, result=result), item.id, item.product, deleted)
         return Result("retry" if result.status == "stale" else result.status, result.reason)
 
     def _create(self, task: Task, data: Node, deleted: Deleted) -> Result:
@@ -126,20 +128,21 @@ class Variants:
             input = _product_input(data, deleted) | ({} if namesake else {"handle": data["handle"]})
             for _, payload in product_set("id product { id }").run(self._api, [([task], {"input": input})]):
                 (variant,) = payload["product"]["variants"]["nodes"]
-                self._finish(task, variant["id"], deleted)
-                extras.set_metafields(self._api, task, variant["product"]["id"], deleted["product"])
+                self._finish(task, variant["id"], variant["product"]["id"], deleted)
         elif present := [each["id"] for each in product["variants"] if each["sku"] == data["sku"]]:
-            self._finish(task, present[0], deleted)
+            self._finish(task, present[0], product["id"], deleted)
         else:
             arguments = {"productId": product["id"], "variants": [_added_variant(data, deleted)]}
             call = [task], arguments | {"strategy": "PRESERVE_STANDALONE_VARIANT"}
             for _, payload in ADD_VARIANTS.run(self._api, [call]):
-                self._finish(task, payload["productVariants"][0]["id"], deleted)
+                self._finish(task, payload["productVariants"][0]["id"], product["id"], deleted)
         return task.result
 
-    def _finish(self, task: Task, variant: str, deleted: Deleted) -> None:
+    def _finish(self, task: Task, variant: str, product: str, deleted: Deleted) -> None:
         self._writer.remember(task.write.key, variant)
         extras.set_metafields(self._api, task, variant, deleted["variant"])
+        if product != deleted["product"]["id"]:
+            extras.set_metafields(self._api, task, product, deleted["product"])
 
 
 def _without(data: Node, path: tuple[str, ...]) -> Node:
