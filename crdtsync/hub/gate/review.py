@@ -209,7 +209,7 @@ class Review:
 
     def _spare(self, held: Held) -> None:
         if not self._route.two_way:
-            self._update(held, lambda claim: Claim("spared", claim.is_own))
+            self._update(held, lambda claim: Claim("spared", claim.is_own, claim.cause))
             return
         for keys in chunks(held, 100):
             self._restore_records(keys)

@@ -30,10 +30,15 @@ QUESTIONS = {  # by the kind of a flow's conflict
 }
 
 
-def withheld_writes(store: State, flow: FlowInfo) -> list[str]:
-    """A reason for a flow whose gate has withheld writes, about which no conflict asks yet."""
-    is_withholding = flow.outbound and Claims(store, flow).withheld_at
-    return ["Writes that would destroy rows are withheld while the hub counts them."] if is_withholding else []
+def add_questions(store: State, row: Row, flow: FlowInfo, conflicts: list[Row]) -> None:
+    """Degrade a flow's row in the status for its conflicts of those kinds, and for writes that will be judged."""
+    for conflict in conflicts:
+        advice = f"See: crdtsync hub conflicts show {conflict['id']}"
+        row["degraded"].append(f"{QUESTIONS[conflict['kind']]} {advice}")
+        if row["verification"] and conflict["kind"] != "gap":
+            row["verification"] |= {"state": "decision", "detail": advice}
+    if not conflicts and flow.outbound and Claims(store, flow).withheld_at:
+        row["degraded"].append("Writes that would destroy rows are withheld while the hub counts them.")
 
 
 def verified_flow(hub: Description, flow: FlowInfo) -> FlowInfo:

@@ -100,12 +100,12 @@ def status(store: State) -> Row:
         losses += [row] if row.get("lost") else []
     letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
     conflicts, disputed, doubts = [], 0, []
-    asked: dict[str, list[str]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
+    asked: dict[str, list[Row]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
         conflicts.append((row["entity"], row["deadline"]))
         disputed += row["kind"] == level_conflicts.KIND
         if row["kind"] in health.QUESTIONS:
-            asked[row["flow"]].append(f"{health.QUESTIONS[row['kind']]} See: crdtsync hub conflicts show {row['id']}")
+            asked[row["flow"]].append(row)
         doubts += [f"{row['reason']} See: crdtsync hub conflicts show {row['id']}"] if row["kind"] == "identity" else []
     lags = outbound_lags(store, hub)
     systems, flows = [], []
@@ -171,7 +171,7 @@ def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row]) -> 
 
 
 def _add_health(
-    store: State, hub: Description, beats: dict[str, Row], flows: list[Row], asked: dict[str, list[str]]
+    store: State, hub: Description, beats: dict[str, Row], flows: list[Row], asked: dict[str, list[Row]]
 ) -> None:
     """Give each flow's row its `verification`, and the reasons for which it is `degraded`."""
     specs, latencies = {flow.name: flow for flow in hub.flows}, health.latencies(store)
@@ -183,7 +183,7 @@ def _add_health(
         polled_every = max((polled.get(system, 0) for system in sources), default=0)
         row["verification"] = health.verification_of(store, hub, flow)
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
-        row["degraded"] += asked.get(flow.name) or health.withheld_writes(store, flow)
+        health.add_questions(store, row, flow, asked.get(flow.name, []))
 
 
 def _add_missed_changes(
