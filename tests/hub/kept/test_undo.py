@@ -2,10 +2,13 @@
 
 import base64
 import time
+from contextlib import closing
 
 import pytest
 
 from crdtsync.hub import state
+from crdtsync.hub.connector import Write
+from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.kept import pages
 from crdtsync.hub.operations import actions, verify
 from crdtsync.hub.operations.errors import NotFound
@@ -311,3 +314,68 @@ def test_a_row_that_needs_an_unmapped_column_comes_back(start, erp, shop):
         has(shop, "SELECT count(*) FROM strict", [(2,)])
         take_back(running, change=changes(running, key=str(id))[0]["id"])
         assert shop.run("SELECT * FROM strict ORDER BY id") == before and is_untroubled(running)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
+def test_two_ways_with_shared_ids_get_the_values_of_the_undo(database, hub, request, kind):
+    """Only the till has the foreign key, so its cascade deletes a record that the office still had."""
+    office, till = database("sqlite", "office"), database(kind, "till")
+    id = {"sqlite": "INTEGER", "postgres": "serial", "mariadb": "int AUTO_INCREMENT"}[kind] + " PRIMARY KEY"
+    office.run(
+        "CREATE TABLE item (id INTEGER PRIMARY KEY, name text)",
+        "CREATE TABLE note (id INTEGER PRIMARY KEY, item int)",
+        "INSERT INTO item VALUES (1, 'a'), (2, 'b')",
+        "INSERT INTO note VALUES (1, 1), (2, 2)",
+    )
+    till.run(
+        f"CREATE TABLE item (id {id}, name text, shelf text)",
+        f"CREATE TABLE note (id {id}, item int, line text, {child('item', 'item (id)')})",
+    )
+    maps = {"item": NAME, "note": 'map = { item = "item" }'}
+    flows = "".join(flow(name, "both", maps[entity], entity) for name in ("office", "till") for entity in maps)
+    running = ready(hub(f"[entities.item]\n[entities.note]{systems(office=office, till=till)}{flows}"))
+    request.addfinalizer(running.stop)
+    has(till, "SELECT count(*) FROM note", [(2,)])
+    till.run("UPDATE item SET shelf = 'top'", "UPDATE note SET line = 'x'")
+    before, began = (till.run(ITEMS), till.run(NOTES)), time.time()
+    office.run("UPDATE item SET name = 'oops' WHERE id = 1")
+    has(till, "SELECT name FROM item WHERE id = 1", [("oops",)])
+    office.run("DELETE FROM item")
+    has(office, NOTES, [])
+    assert take_back(running, system="office", since=began)["skipped"] == 0
+    has(office, NOTES, [(1, 1), (2, 2)])
+    assert all(each["done"] for each in verify.verify(running.pipeline.state, wait=20))
+    assert (till.run(ITEMS), till.run(NOTES)) == before
+    assert office.run(ITEMS) == [(1, "a"), (2, "b")] and is_untroubled(running)
+
+
+@pytest.mark.long
+def test_a_row_that_was_overwritten_twice_gets_its_first_state(start, shop):
+    shop.run("INSERT INTO item VALUES (1, 'own', 'top')")
+    began, running, name = time.time(), start(), "SELECT name FROM item WHERE id = 1"
+    has(shop, name, [("a",)])
+    shop.run("UPDATE item SET name = 'drift' WHERE id = 1")
+    until(lambda: verified(running) or shop.run(name) == [("a",)])  # a pass leaves out what has only just been written
+    assert [change["cause"] for change in changes(running, system="shop")] == ["repair", "first copy"]
+    assert take_back(running, system="shop", since=began)["put_back"] == 1
+    assert shop.run(name) == [("own",)]
+
+
+def test_local_ids_are_translated_and_no_pair_is_made(database, hub, request):
+    office, till = database("sqlite", "office"), database("sqlite", "till")
+    for db in (office, till):
+        db.run("CREATE TABLE item (id INTEGER PRIMARY KEY, up int REFERENCES item ON DELETE CASCADE)")
+    till.run("INSERT INTO item VALUES (5, NULL), (6, 5)")
+    entity = '[entities.item]\nids = "local"\nforeign_keys = { up = "item" }'
+    running = hub(f"{entity}{systems(office=office, till=till)}{flow('office', 'both')}{flow('till', 'both')}")
+    request.addfinalizer(running.stop)
+    has(office, "SELECT count(*) FROM item", [(2,)])
+    pairs = office.run("SELECT * FROM crdtsync_office_ids")
+    writes = [Write(key, {"id": key}, {}, {}, deleted=True) for key in ("till-5", "till-9", "1")]
+    with closing(connect(running.config, "office", running.pipeline.state)) as connector:
+        found, *others = connector.look_up(connector.flows[0], writes)
+        (page,) = connector.cascaded_rows(connector.flows[0], writes)
+    assert (found.data, found.cascade, others) == ({"id": "till-5", "up": None}, {"item": 1}, [None, None])
+    assert (page.key, page.records) == ("till-5", {"item": {"id": "till-6", "up": "till-5"}})
+    assert office.run("SELECT * FROM crdtsync_office_ids") == pairs

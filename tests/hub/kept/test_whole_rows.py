@@ -276,3 +276,32 @@ def test_a_history_table_loses_nothing(database, connect):
     connector, flow = connect(database("postgres"), options='mode = "history"')
     with pytest.raises(NotImplementedError):
         connector.look_up(flow, deletions(1))
+
+
+def test_postgres_gives_a_row_that_was_created_again_its_old_identity(database, connect):
+    db = database("postgres")
+    db.run(f"""
+        CREATE TABLE item (number int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, id text UNIQUE, name text);
+        CREATE TABLE part (item int, {child("item", "item")});
+        INSERT INTO item (id, name) VALUES ('a', 'old'); INSERT INTO part VALUES (1)
+    """)
+    connector, flow = connect(db)
+    _, (own, *cascade) = destroy(connector, flow, deletions("a"))
+    db.run("INSERT INTO item (id, name) VALUES ('a', 'new')")
+    assert statuses(connector, flow, [connector.part_of(own, ["number"], if_blank=True), *cascade]) == OK
+    assert db.run("SELECT * FROM item, part") == [(1, "a", "new", 1)]
+
+
+def test_postgres_keeps_bytes_that_are_no_characters(database, connect):
+    db = database("postgres")
+    db.run(f"CREATE DATABASE {urlsplit(db.url).path[1:]}_win ENCODING 'WIN1252' LOCALE 'C' TEMPLATE template0")
+    db.settings, db.url = db.settings.replace(db.url, f"{db.url}_win"), f"{db.url}_win"
+    db.run(f"""
+        CREATE TABLE item (id text PRIMARY KEY, raw text); CREATE TABLE part (id text, {child("id", "item")});
+        INSERT INTO item VALUES ('é', E'a\\x81'); INSERT INTO part VALUES ('é')
+    """)
+    connector, flow = connect(db)
+    cascades, contents = destroy(connector, flow, deletions("é"))
+    assert cascades == [{"part": 1}] and db.run("SELECT count(*) FROM item") == [(0,)]
+    assert statuses(connector, flow, contents) == OK
+    assert db.run("SELECT id, raw = E'a\\x81' FROM item JOIN part USING (id)") == [("é", True)]

@@ -239,7 +239,8 @@ def _kept_cells(effect: Row) -> Row:
 
 def _outcome_lines(outcome: Row, limit: int) -> Iterator[str]:
     if outcome["status"] == "done":
-        yield f"Done: {_totals(outcome) or 'nothing changed'}. The flows deliver that now."
+        delivery = " The flows deliver that now." if outcome["parts"] else ""
+        yield f"Done: {_totals(outcome) or 'nothing changed'}.{delivery}"
         if outcome["rows_wait"]:
             yield "Kept rows follow once their flows have created the records. The hub's log reports on them."
     else:
