@@ -69,6 +69,7 @@ def test_a_conflict_of_an_earlier_release_has_no_effects_and_no_always(running):
         actions.resolve(store, id, by="dana", reason="Fine.", side="b", always=True)
 
 
+@pytest.mark.long
 def test_the_api_reaches_a_partition_that_its_node_does_not_hold(systems, hub, tmp_path):
     with crdtsync.open(tmp_path / "main", name="main", listen="127.0.0.1:0") as main:
         running = copied(systems, lambda text: hub(text, node=main), file())

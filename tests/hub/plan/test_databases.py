@@ -147,6 +147,15 @@ def test_the_deletion_of_most_of_a_table_waits(site, database):
     assert kinds(found) == ["deletions"] and counted(found, waiting=True) == {("b", "customer", "delete"): 200}
 
 
+@pytest.mark.long
+def test_a_two_way_table_that_has_vanished_deletes_nothing_unasked(site, database):
+    site.init(shop(database, "sqlite", "a", range(3)), target := database("sqlite", "b"), options=("--two-way",))
+    site.start()
+    target.run("DROP TABLE sale")
+    found = site.plan()
+    assert kinds(found) == ["restore"] and counted(found, waiting=True) == {("a", "sale", "delete"): 3}
+
+
 def test_a_new_column_is_planned(site, database):
     source = shop(database, "sqlite", "a", range(3))
     site.init(source, database("sqlite", "b"))

@@ -124,6 +124,7 @@ def test_the_records_of_all_partitions_are_planned(tmp_path, systems, hub):
         planned(tmp_path, partitions.file().replace("partitions = 3", "partitions = 2"), running.node)
 
 
+@pytest.mark.long
 def test_the_command_finds_a_running_hub_and_a_stopped_one(tmp_path, monkeypatch):
     file, data = str(tmp_path / "hub.toml"), tmp_path / "data"
     assert "crdtsync hub plan" in call("hub", "init", file).err

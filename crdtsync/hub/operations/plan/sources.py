@@ -19,7 +19,7 @@ from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.remapping import remap_links
 from crdtsync.hub.logs import verifications
-from crdtsync.hub.merge.flow_conflicts import open_conflicts_of
+from crdtsync.hub.merge.flow_conflicts import Kind, open_conflicts_of
 from crdtsync.hub.merge.service_edits import comparable
 from crdtsync.hub.operations.comparison import Comparison, Vanished
 from crdtsync.hub.operations.plan.outcome import Outcome, Question
@@ -119,7 +119,9 @@ class SourceReading:
         if not is_changed and (waiting := open_conflicts_of(self._store, flow.name, "deletions", "restore")):
             self._hold(keys, Question(waiting[0]["kind"], flow.system, flow.name, waiting[0]["cause"]))
             return
-        if is_changed:
+        if flow.resource in self._connector.new_tables:
+            harm = Harm("repair", table_rows, len(keys), doubt=f"The table {flow.resource} has vanished.")
+        elif is_changed:
             harm = Harm("changed file", table_rows, len(keys), doubt="The flow has changed.")
         elif self._connector.inner.can("stream") and verifications.open_gap(self._store, flow.name) is None:
             keys = vanished
@@ -129,7 +131,8 @@ class SourceReading:
         verdict = judge(flow, harm, allowances.allowed(self._store, flow, route.fingerprint))
         if verdict.action != "pass":
             reason = f"Records that {flow.name} no longer finds in {flow.system}: {len(keys):,}. {verdict.reason}"
-            self._hold(keys, Question("deletions", flow.system, flow.name, reason))
+            kind: Kind = "restore" if flow.resource in self._connector.new_tables else "deletions"
+            self._hold(keys, Question(kind, flow.system, flow.name, reason))
 
     def _hold(self, keys: Iterable[str], question: Question) -> None:
         self._outcome.hold(self._flow.entity, keys, self._outcome.ask(question))

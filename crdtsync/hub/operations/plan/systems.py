@@ -32,7 +32,7 @@ class ReadOnly(Connector):
         """`translated` names the flows whose rows have local ids, and `new_tables` those that are not there yet."""
         super().__init__(inner.system, inner.flows, inner.folder)
         self.inner, self.tables, self._translated = inner, tables, translated
-        self._new_tables = new_tables
+        self.new_tables = new_tables
 
     def can(self, method: str) -> bool:
         return super().can(method) and self.inner.can(method)
@@ -47,7 +47,7 @@ class ReadOnly(Connector):
         return self.inner.records_expire(flow)
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
-        for page in () if flow.resource in self._new_tables else self.inner.scan(flow, position):
+        for page in () if flow.resource in self.new_tables else self.inner.scan(flow, position):
             yield dataclasses.replace(page, events=self._with_keys(flow, page.events))
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
