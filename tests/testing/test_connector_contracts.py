@@ -8,7 +8,7 @@ from datetime import datetime
 
 import pytest
 
-from crdtsync.hub import Connector, Event, Gap, Page, Problem, Range, Result, Unavailable
+from crdtsync.hub import Connector, Event, Gap, Identity, Page, Problem, Range, Result, Unavailable, WholeRow
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from crdtsync.testing.connectors.harness import Harness
 
@@ -22,7 +22,7 @@ class Memory:
     def __init__(self, connector, direction):
         Memory.current = self
         self.records, self.log, self.down, self.acknowledged, self.lock = {}, [], False, 0, threading.RLock()
-        self.losses = 0
+        self.losses, self.marks = 0, {}
         self.toml = f"""
             [systems.memory]
             type = "{__name__}:{connector.__name__}"
@@ -290,6 +290,53 @@ class WritesEveryField(Correct):
         return write.data
 
 
+class KnowsItself(Correct):
+    def identity(self):
+        return Identity(self.ids(), "memory", list(self.memory.marks.values()), is_empty=not self.memory.records)
+
+    def ids(self):
+        return {"server": "one"}
+
+    def leave_mark(self, mark):
+        self.memory.marks[mark.hub, mark.system] = mark
+        return True
+
+
+class CountsWritesInItsIds(KnowsItself):
+    def ids(self):
+        return {"server": str(len(self.memory.log))}
+
+
+class DropsTheMarksOfOthers(KnowsItself):
+    def leave_mark(self, mark):
+        self.memory.marks = {}
+        return super().leave_mark(mark)
+
+
+class KeepsRows(Correct):
+    def look_up(self, flow, writes):
+        found = (self.memory.records.get(write.key) for write in writes)
+        return [record and WholeRow(record, self.content(record)) for record in found]
+
+    def content(self, record):
+        return record
+
+    def put_back(self, flow, contents):
+        return [Result(event=self.memory.save(record["id"], record)) for record in contents]
+
+
+class KeepsWhatCannotBeStored(KeepsRows):
+    def content(self, record):
+        return record.items()
+
+
+class CannotPutBackTwice(KeepsRows):
+    def put_back(self, flow, contents):
+        if all(self.memory.records.get(record["id"]) == record for record in contents):
+            return [Result("rejected", "It exists already.")] * len(contents)
+        return super().put_back(flow, contents)
+
+
 class TestACorrectConnector(SourceContract, SinkContract, TwoWayContract):
     @pytest.fixture
     def origin(self):
@@ -325,6 +372,10 @@ EVIDENT = [
     (SumsOnlyKeys, "source_reads_ranges_unless_their_checksums_are_known", "after a changed value"),
     (SumsTheTime, "source_reads_ranges_unless_their_checksums_are_known", "Nothing has changed"),
     (CountsWritesInItsEpoch, "sink_keeps_its_epoch_until_it_loses_its_data", "changed with ordinary writes"),
+    (CountsWritesInItsIds, "sink_keeps_its_identity_and_its_marks", "`identity` changed with ordinary writes"),
+    (DropsTheMarksOfOthers, "source_keeps_its_identity_and_its_marks", "A mark replaces that of the same hub"),
+    (KeepsWhatCannotBeStored, "sink_looks_rows_up_and_puts_them_back", "`WholeRow.content` cannot be stored"),
+    (CannotPutBackTwice, "sink_looks_rows_up_and_puts_them_back", "A repeat of `put_back` did harm"),
     (OnlyInserts, "sink_takes_a_write_again_whose_answer_was_lost", "It exists already"),
     (CannotDeleteTwice, "sink_takes_a_write_again_whose_answer_was_lost", "It does not exist"),
     (BlamesRecordsForAnOutage, "sink_survives_an_outage", "Gave up after 8 attempts"),
@@ -360,6 +411,18 @@ SILENT = [
 def test_a_fault_fails_its_case(connector, case, message, tmp_path):
     with pytest.raises(AssertionError, match=message):
         run_case(case, Memory(connector, direction_of(case)), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("connector", "case"),
+    [
+        (KnowsItself, "source_keeps_its_identity_and_its_marks"),
+        (KnowsItself, "sink_keeps_its_identity_and_its_marks"),
+        (KeepsRows, "sink_looks_rows_up_and_puts_them_back"),
+    ],
+)
+def test_the_optional_methods_pass_their_cases(connector, case, tmp_path):
+    run_case(case, Memory(connector, direction_of(case)), tmp_path)
 
 
 @pytest.mark.slow

@@ -25,7 +25,9 @@ from crdtsync.hub import (
     Result,
     TransactionRefused,
     Unavailable,
+    WholeRow,
     Write,
+    codec,
 )
 from crdtsync.hub.connector_faults import (
     check_epoch,
@@ -77,7 +79,7 @@ class Probe:
             "fetch": self._fetch,
             "identity": self._watched,
             "leave_mark": self._watched,
-            "look_up": self._watched,
+            "look_up": self._look_up,
             "put_back": self._watched,
             "read_range": self._read_range,
             "receive": self._receive,
@@ -140,6 +142,17 @@ class Probe:
     def _watched(self, method: str, call: Callable[..., Any], *arguments: Any) -> Any:
         with self._watching(method):
             return call(*arguments)
+
+    def _look_up(
+        self, method: str, call: Callable[..., list[WholeRow | None]], flow: Flow, writes: Sequence[Write]
+    ) -> list[WholeRow | None]:
+        with self._watching(method):
+            rows = call(flow, writes)
+            try:
+                codec.pack([row.content for row in rows if row is not None])
+            except (TypeError, ValueError) as error:
+                raise ConnectorBug(f"`WholeRow.content` cannot be stored: {error}") from None
+            return rows
 
     def _fetch(self, method: str, call: Callable[..., list[Event]], flow: Flow, refs: Sequence[Any]) -> list[Event]:
         with self._watching(method):

@@ -191,10 +191,7 @@ def _contents(connector: Connector, absent: Write, present: Write, deletion: Wri
     assert {name: str(found[0].data.get(name)) for name in present.data} == {
         name: str(value) for name, value in present.data.items()
     }, "`WholeRow.data` differs from what was written. It must have the shape of a scan's event."
-    try:
-        return [codec.unpack(codec.pack(row.content)) for row in found]
-    except (TypeError, ValueError) as error:
-        raise AssertionError(f"`WholeRow.content` cannot be stored: {error}") from None
+    return [codec.unpack(codec.pack(row.content)) for row in found]
 
 
 def _next_epoch(harness: Harness) -> str:
