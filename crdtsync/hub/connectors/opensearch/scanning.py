@@ -29,7 +29,9 @@ def scan(server: Server, index: Index, flow: Flow) -> Iterator[Page]:
     if any(map(_omits_fields, (found or {}).values())):
         raise NotImplementedError(f"The index {index.name} does not keep the whole `_source` of its documents.")
     _refresh(server, index.name, found or {})
-    total, size = server.client.count(index=index.name)["count"], PageSize()
+    total, size = server.client.count(index=index.name).get("count"), PageSize()
+    if total is None:
+        raise NotImplementedError(f"The server does not answer searches of the index {index.name}.")
     with closing(opensearchpy.helpers.scan(server.client, {"_source": False}, index=index.name, size=PAGE)) as hits:
         while some := list(islice(hits, min(size.count, PAGE))):
             documents = _documents(server, some)
