@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from collections.abc import Callable
 from contextlib import closing, suppress
 
 from msgspec.structs import replace
@@ -36,8 +37,9 @@ class InDoubt(Unavailable):
 class Guard:
     """For one term of a system's role.  All its threads share it."""
 
-    def __init__(self, pipeline: Pipeline, system: str) -> None:
-        self._pipeline, self._store, self._system = pipeline, pipeline.state, system
+    def __init__(self, pipeline: Pipeline, system: str, note_move: Callable[[], None]) -> None:
+        """`note_move` is called when the system has moved, and has brought the hub's latest mark."""
+        self._pipeline, self._store, self._system, self._note_move = pipeline, pipeline.state, system, note_move
         self._flows = pipeline.config.flows_of(system)
         self._question = Question(self._store, pipeline.config, system)
         self._lock = threading.Lock()  # for whatever changes `Known` or the mark
@@ -143,6 +145,8 @@ class Guard:
             for flow in () if counter else self._flows:
                 if flow.outbound and not pipeline.config.two_way(flow):
                     Claims(self._store, flow).survey_again()
+            if 0 < counter == before.counter:
+                self._note_move()
             self._verify("restored" if counter < before.left else "lost", f"{system} has moved.")
         elif verdict.kind == "went back":
             self._verify("restored", f"{system} has gone back to an earlier state: it lacks the hub's last mark.")

@@ -37,6 +37,7 @@ class Gaps:
         self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
         self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
         self._started = time.time()
+        self._moved_at = 0.0
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
 
     def note(self, gap: Gap, *, is_backfilled: bool, read_until: float) -> None:
@@ -45,6 +46,8 @@ class Gaps:
         `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
         """
         reason = self._pipeline.config.redact(gap.reason)
+        if gap.kind == "restored" and read_until < self._moved_at:
+            gap = Gap(gap.reason, "lost", gap.resource)
         for flow in self._flows_of(gap.resource):
             if flow.name in self.verified:
                 log.warning("%s is verified at once. %s", flow.name, reason)
@@ -53,6 +56,10 @@ class Gaps:
                 self._open(flow, gap.kind, reason, at_takeover=at_takeover, is_reload=gap.is_replaced)
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def note_move(self) -> None:
+        """The system has moved with all its changes.  Its stream finds another log there, but nothing was reverted."""
+        self._moved_at = time.time()
 
     def _note_truncation(self, flow: Flow, gap: Gap) -> None:
         """A reload that is under way does not end with a later transaction."""

@@ -14,6 +14,7 @@ from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.identity import known, restores
 from crdtsync.hub.identity.guard import QUOTA_SECONDS, Guard
+from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.worker import Worker
 
@@ -32,13 +33,8 @@ def expect_witnesses(pipeline: Pipeline) -> None:
             pipeline.witnesses.expect(system)
 
 
-def with_guard(
-    pipeline: Pipeline, system: str, workers: list[Worker], has_read_until: Callable[[float], bool]
-) -> list[Worker]:
-    """The threads of a system, which have not started yet, and a watcher if any system can tell who it is.
-
-    `has_read_until` is of the system's stream.
-    """
+def with_guard(pipeline: Pipeline, system: str, workers: list[Worker], source: Source) -> list[Worker]:
+    """The threads of a system, which have not started yet, and a watcher if any system can tell who it is."""
     config, cheap = pipeline.config, {}
     for name in config.systems:
         with closing(new_connector(config, name)) as connector:
@@ -46,10 +42,11 @@ def with_guard(
                 cheap[name] = connector.scans_cheaply
     if not cheap or not workers:
         return workers
-    guard = Guard(pipeline, system) if system in cheap else None
+    guard = Guard(pipeline, system, source.gaps.note_move) if system in cheap else None
     for worker in workers:
         worker.guard = guard
-    return [*workers, Watcher(pipeline, system, guard, has_read_until, is_cheap=cheap.get(system, False)).worker]
+    watcher = Watcher(pipeline, system, guard, source.has_read_until, is_cheap=cheap.get(system, False))
+    return [*workers, watcher.worker]
 
 
 class Watcher:

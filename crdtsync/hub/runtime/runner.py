@@ -286,7 +286,7 @@ class Hub:
         workers += restorers(pipeline, role)
         verifier = Verifier(pipeline, role, source, deliveries, pipeline.budget)
         workers = with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
-        return with_guard(pipeline, role, workers, source.has_read_until)
+        return with_guard(pipeline, role, workers, source)
 
     def _write_heartbeat(self) -> None:
         beat = {

@@ -105,6 +105,7 @@ def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
     running.stop()
     site.load(moved := site.new("till"), site.dump(till))
     office.add("Cleo")
+    moved("UPDATE customers SET email = 'ben@example.org' WHERE name = 'Ben'")
     running = hub(hub_file(office, moved))
     (question,) = questions(running)
     assert "the latest mark of this hub" in question["reason"] and moved.names() == ["Ada", "Ben"]
@@ -114,6 +115,7 @@ def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
     until_names([office, moved], "Ada", "Ben", "Cleo", "Dev")
     until_healthy(running)
     assert all_conflicts(running) == ["identity"]
+    assert office("SELECT email FROM customers WHERE name = 'Ben'") == [("ben@example.org",)]
 
 
 def test_an_older_dump_in_a_running_source_is_a_restore(site, hub):
