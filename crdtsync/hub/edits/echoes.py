@@ -9,6 +9,10 @@ would be dated now, and win against the edits that have followed it.
 
 A stock level must not even pass for a count, which would supersede the sales that are still on their way.  Where the
 hub cannot tell whether it has written a level, the edit is marked, and `merge/doubted_counts.py` asks a person.
+
+A hub that was restored finds the edits of its lost time in the rows, or as echoes, and cannot tell when they were made.
+They are dated at the time of its state, so that they lose to every edit that a log still has.  An echo is dated just
+before that, since a row can have a later value that was never delivered.
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
+from crdtsync.hub.links.edit import EXISTS, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.links.link import Link, Written
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.logs.change_log import ChangeLog
@@ -53,6 +57,27 @@ def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Sn
         return echo[name] in expected or (written is not None and echo[name] == written.stored)
 
     return {name: value for name, value in echo.items() if is_certain(name)}
+
+
+def forgotten_writes(route: Route, echo: Snapshot, link: Link) -> Snapshot:
+    """The values of an echo that a restored hub does not know it has written.  Ask before the link takes the echo."""
+    return {
+        name: value
+        for name, value in echo.items()
+        if name != EXISTS and route.rules.policies.get(name, "lww") == "lww"
+        if value not in (link.known.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))
+    }
+
+
+def note_forgotten_writes(link: Link, record: Record, values: Snapshot, gap: OpenGap) -> list[str]:
+    """They take the place of the system's earlier edits, which they have overwritten.  Returns their fields."""
+    existence = link.edits.get(EXISTS)
+    returned_at = existence.time if existence is not None and existence.old is False else NEVER
+    time = max(gap.state_time - TICK, record.merged.deleted_at + TICK, returned_at)  # a deletion voids earlier edits
+    for name, value in values.items():
+        link.take_echo(name, value)
+        link.edits[name] = Edit(time, value, None, NEVER)
+    return list(values)
 
 
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap) -> bool:

@@ -172,6 +172,8 @@ class RecordReader:
         gap, awaited, echoed = None if route.rules.history else echoes.open_gap(work, route), {}, False
         if event.own and self._written_amounts:
             echoes.claim_amounts(snapshot, link, record, self._written_amounts)
+        is_forgotten = gap and gap.state_time and event.own and arrival.version >= link.version
+        forgotten = echoes.forgotten_writes(route, snapshot, link) if is_forgotten else {}
         if gap and event.own:
             snapshot = echoes.certain_part(snapshot, link, record, gap)
             # Until verification has judged the other fields, the hub must not write its values to them again.
@@ -187,6 +189,8 @@ class RecordReader:
         edited = link.observe(
             route.rules, snapshot, arrival.version, arrival.time, current=bool(event.current), baseline=baseline
         )
+        if gap and forgotten:
+            edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, record, forgotten, gap)})
         if edited is None and not echoed:
             return False
         if gap and edited:

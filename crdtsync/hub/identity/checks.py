@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.identities import Identity
 from crdtsync.hub.identity import judgement, known
@@ -16,6 +18,12 @@ def identify(connector: Connector) -> Identity | None:
         return connector.identity() if connector.can("identity") else None
     except NotImplementedError:
         return None
+    except msgspec.ValidationError:  # the stored position is from a system of another type, and says nothing
+        position, connector.stream_position = connector.stream_position, lambda: None
+        try:
+            return connector.identity()
+        finally:
+            connector.stream_position = position
 
 
 def verdict_on(store: State, connector: Connector, before: Known | None, found: Identity) -> Verdict:

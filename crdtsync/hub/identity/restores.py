@@ -23,10 +23,13 @@ RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or 
 OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
 
 
-def why_writes_wait(pipeline: Pipeline, flow: Flow) -> str:
-    """Empty if an outbound flow may write now.  Ask before each batch, once the connector has been obtained."""
+def why_writes_wait(pipeline: Pipeline, flow: Flow, *, to_repair: bool = False) -> str:
+    """Empty if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
+
+    A repair rests on the stored records alone, so it waits for a source that is down for as long as that takes.
+    """
     rows, witnesses = pipeline.state.rows, pipeline.witnesses
-    if witnesses.are_awaited(flow.system):
+    if witnesses.are_awaited(flow.system, is_patient=to_repair):
         systems = (source.system for source in _sources_of(pipeline, flow))
         if silent := witnesses.unheard(pipeline.standing.systems.intersection(systems)):
             return f"The hub has not reached {silent[0]} since its start, so its records may be out of date."
@@ -58,17 +61,18 @@ def note_restore(pipeline: Pipeline, witness: str) -> None:
         for flow in pipeline.config.flows:
             if flow.inbound and not flow.dry_run:
                 store.rows.put(OUTDATED + flow.name, now)
-            verify_at_once(pipeline, flow, "lost", reason, hides_own_writes=True)
+            verify_at_once(pipeline, flow, "lost", reason, state_time=pipeline.witnesses.state_time)
 
 
 def verify_at_once(
-    pipeline: Pipeline, flow: Flow, kind: verifications.GapKind, reason: str, *, hides_own_writes: bool = False
+    pipeline: Pipeline, flow: Flow, kind: verifications.GapKind, reason: str, *, state_time: float = 0
 ) -> None:
-    """A flow that is not verified is read again instead, if it can be."""
+    """A flow that is not verified is read again instead, if it can be.  `state_time` is that of a restored hub."""
     store = pipeline.state
     with pipeline.lock:
         if _is_verified(pipeline, flow):
-            verifications.note_gap(store, flow.name, kind, reason, at_takeover=hides_own_writes and flow.inbound)
+            hides_writes = bool(state_time) and flow.inbound
+            verifications.note_gap(store, flow.name, kind, reason, at_takeover=hides_writes, state_time=state_time)
         elif flow.inbound and kind != "restored" and _backfill_of(store, flow) is not None:
             queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Set
 
-PATIENCE_SECONDS = 60  # for which a source that is down holds up the targets without a mark
+PATIENCE_SECONDS = 60  # for which a source that is down holds up the changes of the targets without a mark
 
 
 class Witnesses:
@@ -13,11 +13,12 @@ class Witnesses:
 
     def __init__(self) -> None:
         self._until = time.monotonic() + PATIENCE_SECONDS
+        self.state_time = time.time()  # when a hub last ran with this state, before this process
         self._awaited: set[str] = set()
         self._with_mark: set[str] = set()
 
     def expect(self, system: str) -> None:
-        """The system had a mark when the hub last ran."""
+        """The hub knows the system, whose mark or log would show a restore."""
         self._awaited.add(system)
 
     def heard(self, system: str, *, has_mark: bool) -> None:
@@ -25,8 +26,8 @@ class Witnesses:
         if has_mark:
             self._with_mark.add(system)
 
-    def are_awaited(self, target: str) -> bool:
-        return bool(self._awaited) and target not in self._with_mark and time.monotonic() < self._until
+    def are_awaited(self, target: str, *, is_patient: bool) -> bool:
+        return bool(self._awaited) and target not in self._with_mark and (is_patient or time.monotonic() < self._until)
 
     def unheard(self, systems: Set[str]) -> list[str]:
         return sorted(self._awaited & systems)

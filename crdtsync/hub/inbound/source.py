@@ -19,6 +19,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.inbound.remapping import remap_links
 from crdtsync.hub.inbound.streams import PageReader, Poller
+from crdtsync.hub.logs import verifications
 from crdtsync.hub.pages import Origin
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.partitions.exchange import Exchange
@@ -146,10 +147,17 @@ class Source:
             self._poller.await_poll(self.workers["poll"], waiting, "The system cannot be polled")
 
     def take_verified(self, flow: Flow, events: list[Event]) -> None:
-        """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits."""
+        """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
+
+        After the hub's restore, a database's rows are edits from the time of its state; see `edits/echoes.py`.
+        """
+        gap = verifications.open_gap(self._pipeline.state, flow.name)
+        state_time = gap.state_time if gap and self._pipeline.routes[flow.name].exact else 0
         for event in events:
             event.resource, event.id, event.correlation = flow.resource or event.resource, "", "verification"
-        self._intake.apply(events, Origin("scan", time.time(), flow.name, baseline=True))
+            if state_time and not event.deleted:
+                event.time = state_time
+        self._intake.apply(events, Origin("scan", time.time(), flow.name, baseline=not state_time))
 
     # -- the jobs
 

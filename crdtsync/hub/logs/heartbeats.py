@@ -33,14 +33,3 @@ def replicated_until(store: State, system: System) -> float:
     beats = [beat for beat in standbys(store, system) if not beat["stopped"]]
     seen = [beat.get("seen", {}).get(store.node.name, -math.inf) for beat in beats]
     return min((moment for moment in seen if moment > time.time() - AWAITED_SECONDS), default=math.inf)
-
-
-def reached_systems(store: State, *, since: float) -> set[str]:
-    """Those that a hub, by a heartbeat from after that time, runs and has read since its start, if they can be read."""
-    reached = set()
-    for _, beat in store.rows.items(state.HEARTBEATS):
-        for system in beat["roles"] if beat["time"] >= since else ():
-            readers = [beat["workers"].get(f"{kind}/{system}") for kind in ("stream", "poll")]
-            if all(reader is None or reader["succeeded"] for reader in readers):
-                reached.add(system)
-    return reached

@@ -28,6 +28,7 @@ class OpenGap(Struct):
     since: float
     at_takeover: bool = False  # it may hide writes of another node, of which this one has no record
     is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
+    state_time: float = 0  # if the hub was restored: when its state was last current
 
 
 class Question(Struct):
@@ -66,7 +67,14 @@ def open_gap(store: State, flow: str) -> OpenGap | None:
 
 
 def note_gap(
-    store: State, flow: str, kind: GapKind, reason: str, *, at_takeover: bool = False, is_reload: bool = False
+    store: State,
+    flow: str,
+    kind: GapKind,
+    reason: str,
+    *,
+    at_takeover: bool = False,
+    is_reload: bool = False,
+    state_time: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
     earlier = open_gap(store, flow) or OpenGap("", [], "", time.time())
@@ -75,6 +83,7 @@ def note_gap(
     kinds = sorted({*earlier.kinds, kind})
     gap = OpenGap(state.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
     gap.is_reload = earlier.is_reload or is_reload or kind == "emptied"
+    gap.state_time = earlier.state_time or state_time
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 

@@ -107,6 +107,8 @@ class Creations:
 
     def _collide(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         earlier, later = rows[0], rows[-1]
+        if earlier.route.mapper.fields.entity.ids == "local":  # rows under one of the hub's keys are always one record
+            return False
         mark = record.merged.conflicts.get(WHOLE_RECORD)
         if mark is not None and mark.since is not None and later.edit.time <= mark.since:
             return False

@@ -6,10 +6,12 @@ only one that asks a system while there is a doubt.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 
+from crdtsync.hub import state
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.identity import known, restores
@@ -27,9 +29,12 @@ CHANGES = (("in", "applied"), ("out", "delivered"))  # outcomes in the statistic
 
 
 def expect_witnesses(pipeline: Pipeline) -> None:
-    """Call it before any role starts."""
+    """Call it before any role starts, and before the first heartbeat."""
+    beats = [beat["time"] for _, beat in pipeline.state.rows.items(state.HEARTBEATS)]
+    pipeline.witnesses.state_time = min(max(beats, default=math.inf), time.time())
     for system in pipeline.config.systems:
-        if (before := known.load(pipeline.state, system)) is not None and before.left:
+        before = known.load(pipeline.state, system)
+        if before is not None and (before.left or pipeline.state.rows.get(f"{state.POSITIONS}{system}/stream")):
             pipeline.witnesses.expect(system)
 
 
@@ -73,9 +78,9 @@ class Watcher:
 
     def _run(self, worker: Worker) -> None:
         restores.release(self._pipeline, self._system, self._has_read_until)
-        worker.succeeded()
         if self._guard is not None:
             self._watch(self._guard, is_last=False)
+        worker.succeeded()
         worker.sleep(TICK_SECONDS)
         if worker.stopping and self._guard is not None and not (worker.term and worker.term.is_over):
             self._watch(self._guard, is_last=True)

@@ -13,7 +13,7 @@ from crdtsync.hub import state
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.logs import heartbeats, queues, verifications
+from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import actions
@@ -49,10 +49,9 @@ class Verifier:
     ) -> None:
         self._pipeline, self._store, self._source, self._budget = pipeline, pipeline.state, source, budget
         routes = [route for route in pipeline.routes.values() if route.flow.system == system]
-        kind = connector_class(pipeline.config.systems[system].type)
-        self._keeps_only_copies, self._started, self._reached = kind.keeps_only_copies, time.time(), set[str]()
+        is_cheap = connector_class(pipeline.config.systems[system].type).scans_cheaply
         self._schedules = [
-            self._schedule_for(side, deliveries, EVERY_IF_CHEAP if kind.scans_cheaply else EVERY_OTHERWISE)
+            self._schedule_for(side, deliveries, EVERY_IF_CHEAP if is_cheap else EVERY_OTHERWISE)
             for side in sides_of(routes)
             if side.flow.name in source.verified
         ]
@@ -134,19 +133,10 @@ class Verifier:
             return True
         if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
             return True  # the deliveries wait for this pass
-        if not flow.inbound and not self._may_repair_target(flow):
+        if not flow.inbound and why_writes_wait(self._pipeline, flow, to_repair=True):
             return False
         has_first_copy = flow.inbound or delivery.delivered_until > 0
         return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
-
-    def _may_repair_target(self, flow: Flow) -> bool:
-        """The hub's own state may be an old copy, which shows when it reaches its sources.  A cache loses nothing."""
-        if why_writes_wait(self._pipeline, flow):
-            return False
-        sources = {each.system for each in self._pipeline.config.flows if each.inbound and each.entity == flow.entity}
-        if not (self._keeps_only_copies or sources <= self._reached):
-            self._reached |= heartbeats.reached_systems(self._store, since=self._started)
-        return self._keeps_only_copies or sources <= self._reached
 
     def _is_running(self, schedule: Schedule) -> bool:
         if any(self._pipeline.paused(route.flow) for route in schedule.side.routes):

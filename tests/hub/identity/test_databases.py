@@ -152,6 +152,40 @@ def test_a_restored_hub_reverts_nothing(site, hub, tmp_path):
         until_names(both, "Ida", "Cleo", "Dev", "Eve")
 
 
+def test_after_the_hubs_restore_an_edit_in_a_log_wins_against_a_value_that_only_a_row_shows(site, hub, tmp_path):
+    both = office, till = site.new("office").create(), site.new("till").create()
+    text = hub_file(*both)
+    office.add("Ada")
+    with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)):
+        until_names(both, "Ada")
+    shutil.copytree(tmp_path / "node", tmp_path / "older")
+    with crdtsync.open(tmp_path / "node") as node, hub(text, node=node) as running:
+        till("UPDATE customers SET name = 'Eva'")
+        until_names(both, "Eva")
+        office("UPDATE customers SET name = 'Ida'")
+        office.add("Cleo", "Dev")
+        until_names(both, "Ida", "Cleo", "Dev")
+        until_healthy(running)
+    till("UPDATE customers SET name = 'Late' WHERE name = 'Ida'")
+    till("UPDATE customers SET name = 'Later' WHERE name = 'Cleo'")
+    with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
+        until_names(both, "Late", "Later", "Dev")
+        until_healthy(running)
+        assert not conflicts(running)
+
+
+@long
+def test_addresses_that_are_swapped_between_two_kinds_of_database_are_noticed(hub, request, tmp_path):
+    with ExitStack() as stack:
+        erp, shop = (Site(kind, request, tmp_path, stack).new(kind).create() for kind in ("postgres", "mariadb"))
+        erp.add("Ada")
+        with ready(hub(hub_file(erp, shop))):
+            until_names([shop], "Ada")
+        erp.name, shop.name = shop.name, erp.name
+        with hub(hub_file(erp, shop)) as running:
+            until(lambda: all_conflicts(running) == ["identity", "identity"])
+
+
 def test_check_reports_one_database_under_two_names_and_a_targets_own_rows(site, tmp_path):
     erp, copy, path = site.new("erp").create(), site.new("copy").create(), tmp_path / "hub.toml"
 
