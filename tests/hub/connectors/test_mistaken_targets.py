@@ -255,6 +255,22 @@ def test_a_cache_or_an_index_that_is_emptied_under_the_hub_is_refilled_unasked(s
     assert all_conflicts(running) == []
 
 
+@pytest.mark.long
+def test_a_cluster_that_restarts_without_its_data_is_refilled_unasked(start, erp, second_cluster):
+    target = Index(second_cluster, "wiped")
+    running = start(target, 'existing = "ask"')
+    has(target, FIRST)
+    until_healthy(running)
+    uuid = second_cluster.request("GET", "")["cluster_uuid"]
+    second_cluster.kill()
+    shutil.rmtree(second_cluster.home / "data")
+    erp("INSERT INTO item VALUES ('C', 'Pan')")
+    second_cluster.start()
+    has(target, FIRST | {"C": "Pan"})
+    until_healthy(running)
+    assert second_cluster.request("GET", "")["cluster_uuid"] != uuid and all_conflicts(running) == []
+
+
 @pytest.mark.parametrize("kind", ALL)
 def test_a_restored_hub_brings_back_no_deleted_record_and_no_old_value(start, erp, new_target, kind, tmp_path):
     target, latest_state = new_target(kind), {"A": "New", "C": "Pan"}
