@@ -353,6 +353,17 @@ def test_after_a_truncation_the_hub_waits_for_the_reload(start, systems):
     assert sorted(write.key for write in cache.writes if write.deleted) == ["21", "22", "23", "24"]
 
 
+def test_a_question_about_a_slow_reload_lapses_once_the_rows_are_back(start, systems):
+    running, erp = start(AFTER_GAPS), systems["erp"]
+    erp.records.clear()
+    report_gap(erp, "emptied")
+    question(running)
+    for number in range(25):
+        erp.put(f"{number:02}", name="Reloaded", price=number)
+    await_healthy(running)
+    assert systems["cache"].records == erp.records
+
+
 @pytest.mark.parametrize(("direction", "side"), [("in", "erp"), ("in", "hub"), ("both", "erp"), ("both", "hub")])
 def test_after_a_restore_new_writes_flow_and_the_rest_waits_for_a_person(start, systems, direction, side):
     running, erp, cache = start(AFTER_GAPS, branch=AFTER_GAPS, direction=direction), systems["erp"], systems["cache"]

@@ -51,6 +51,8 @@ def note_addresses(pipeline: Pipeline) -> None:
         for flow in now:
             if flow.outbound:
                 _note_writer(pipeline, flow, now, before)
+            if flow.inbound:
+                _follow_renaming(store, flow, [each for each in before if each.inbound])
 
 
 def _published(row: dict[str, Any]) -> _Published:
@@ -64,11 +66,21 @@ def _note_writer(pipeline: Pipeline, flow: Flow, now: list[Flow], before: list[F
     if route.two_way:  # the hub adopts the rows that it reads
         if survey is None or not survey.is_done:
             claims.store_survey(Survey(is_done=True, fingerprint=route.fingerprint))
+        claims.drop([key for key, claim in claims.items() if claim.cause != "undo"] if claims.any else ())
         return
     was_only_read = bool(same) and not any(each.outbound for each in same)
     replaces_another = any(address_of(each) not in map(address_of, now) for each in before)
     if was_only_read or (survey is None and replaces_another and not same):
         claims.store_survey(Survey(cause="changed file"))
+
+
+def _follow_renaming(store: State, flow: Flow, before: list[Flow]) -> None:
+    """Under a new name, a flow keeps its gap, and its report, which shows whether it has changed in other ways."""
+    former = next((each.name for each in before if each.link == flow.link and each.name != flow.name), None)
+    if former is not None and store.logs.get(state.VERIFIED + flow.name) is None:
+        for rows, prefix in ((store.rows, state.GAPS), (store.logs, state.VERIFIED)):
+            if (row := rows.get(prefix + former)) is not None:
+                rows.put(prefix + flow.name, row)
 
 
 def _note_readers(store: State, now: list[Flow], before: list[Flow]) -> None:

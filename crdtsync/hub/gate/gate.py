@@ -21,7 +21,7 @@ from crdtsync.hub.expressions import MISSING, getter
 from crdtsync.hub.gate.addresses import holds_records
 from crdtsync.hub.gate.claims import FOREIGN, UNSURVEYED, Claim, Claims, Survey
 from crdtsync.hub.gate.policy import CHANGED_QUERY, Cause, Harm, judge
-from crdtsync.hub.identity.restores import why_writes_wait
+from crdtsync.hub.identity.restores import is_before_recovery, why_writes_wait
 from crdtsync.hub.kept.keeper import Keeper
 from crdtsync.hub.links.edit import INITIAL
 from crdtsync.hub.logs import cursors, dead_letters, undo_log
@@ -34,6 +34,7 @@ from crdtsync.hub.whole_rows import WholeRow
 Send = Callable[[list[Item]], list[Result]]
 
 WITHHELD = Result("rejected", "The write waits for a decision, or a person has decided against it.")  # no dead letter
+CLOCK_SLACK = 5.0  # s by which a version can be ahead of its commit
 UNSEEN = WholeRow({}, None)
 
 
@@ -57,6 +58,7 @@ class Gate:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
+        self._started = time.time()
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
@@ -274,9 +276,19 @@ class Gate:
 
     def _is_first_state(self, write: Write) -> bool:
         """Whether an earlier attempt can only have written these very values, so that another row is not the hub's."""
+        if is_before_recovery(self._store.rows, write.version / 1e6):
+            return False
+        if not self._pipeline.standing.alone and write.time < self._started:  # another node may have gone further
+            return False
         (row,) = self._store.rows.packed(state.merged_prefix(self._flow.entity), [write.key])
         merged = read_merged(row)
-        return merged.version == write.version and merged.deleted_at < INITIAL
+        if merged.version != write.version or merged.deleted_at >= INITIAL:
+            return False
+        since = write.version / 1e6 - CLOCK_SLACK
+        entries = self._pipeline.change_log.entries(self._flow.entity, since=since, mentioning=[write.key])
+        changes = (entry.change for entry in entries)
+        last = next((each for each in changes if (each.key, each.version) == (write.key, write.version)), None)
+        return last is not None and last.kind == "create"
 
 
 def _look_up(connector: Connector, route: Route, writes: Sequence[Write]) -> list[WholeRow | None]:

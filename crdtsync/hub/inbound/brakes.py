@@ -57,6 +57,11 @@ class Brake:
         """Whether inserts would make up for recent deletions."""
         return self._net > 0
 
+    @property
+    def is_guessing(self) -> bool:
+        """Whether only the share has stopped the deletions, and their transaction may yet bring the rows back."""
+        return not self._rows_are_records and not 0 < self.flow.explicit_deletes_max < self._deletions
+
     def is_deletion(self, event: Event) -> bool:
         return event.deleted and not (event.own or event.erase) and self.flow.resource in ("", event.resource)
 

@@ -72,7 +72,7 @@ class Gaps:
         for resource, transaction in list(self._truncations.items()):
             if transactions := {event.transaction for event in events if event.resource == resource}:
                 for flow in self._flows_of(resource) if transaction in transactions else ():
-                    verifications.note_refill(self._store, flow.name)
+                    verifications.note_refill(self._store, flow.name, transaction)
                 del self._truncations[resource]
 
     def _is_at_takeover(self, flow: Flow, gap: Gap, read_until: float) -> bool:
@@ -149,7 +149,7 @@ class Gaps:
                 if not (brake.is_counting or flow.resource in with_deletions or (with_deletions and not flow.resource)):
                     continue
                 if reason := brake.weigh(events):
-                    self._hold(flow.resource, "held", reason)
+                    self._hold(flow.resource, "lost" if brake.is_guessing else "held", reason)
                     events = [event for event in events if not brake.is_deletion(event)]
         return events
 

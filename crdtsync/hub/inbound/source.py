@@ -155,7 +155,9 @@ class Source:
         state_time = gap.state_time if gap and self._pipeline.routes[flow.name].exact else 0
         for event in events:
             event.resource, event.id, event.correlation = flow.resource or event.resource, "", "verification"
-            if state_time and not event.deleted:
+            if gap and event.deleted:
+                event.transaction = gap.transaction  # so that one undo takes all of a reload back
+            elif state_time:
                 event.time = state_time
         self._intake.apply(events, Origin("scan", time.time(), flow.name, baseline=not state_time))
 

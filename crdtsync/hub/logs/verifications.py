@@ -29,6 +29,7 @@ class OpenGap(Struct):
     at_takeover: bool = False  # it may hide writes of another node, of which this one has no record
     is_reload: bool = False  # the table was emptied or replaced, and rows that it lacks may still come
     state_time: float = 0  # if the hub was restored: when its state was last current
+    transaction: str = ""  # that has emptied and refilled the table, and so has deleted the rows that it lacks
 
 
 class Question(Struct):
@@ -39,6 +40,7 @@ class Question(Struct):
     gap: str  # the id of the gap that was open when they were last counted, if any
     cause: Cause = "repair"
     passes_at: float = 0  # without an answer, if it ever does
+    missing: str = ""  # then a digest of the keys of the missing records
 
 
 class Report(Struct):
@@ -87,10 +89,10 @@ def note_gap(
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 
-def note_refill(store: State, flow: str) -> None:
+def note_refill(store: State, flow: str, transaction: str) -> None:
     """The transaction that has emptied the flow's table has also loaded it.  Hold the pipeline's lock."""
     if (gap := open_gap(store, flow)) is not None:
-        gap.is_reload = False
+        gap.is_reload, gap.transaction = False, transaction
         store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
 
 

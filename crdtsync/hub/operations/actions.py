@@ -6,6 +6,7 @@ import time
 from typing import Any
 
 from crdtsync.hub import jsontext, state
+from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.dead_letters import delivery_id
 from crdtsync.hub.mapping.fields import Fields
@@ -203,8 +204,8 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
     """Erase a record in the store, the views and every target, and keep its key from coming back.
 
     Returns place, flow, status and detail for the store and each flow, after up to `wait` seconds.  The status is
-    `erased`, `pending`, `failed`, or `manual` for a system that the hub does not write to.  A key that the hub has
-    never seen is refused unless `unknown` is set, because a mistyped key would be blocked for good.
+    `erased`, `pending`, `failed`, or `manual` for a system or a row that the hub does not write to.  A key that the
+    hub has never seen is refused unless `unknown` is set, because a mistyped key would be blocked for good.
     """
     hub, deadline = describe(store), time.monotonic() + wait
     if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
@@ -253,6 +254,8 @@ def _erasure(store: State, flow: FlowInfo, key: str, until: str) -> Row:
         waiting = backlog(store, queues.outbox(flow.name), until)[0] > 0
     if letter := store.rows.get(state.DEAD_LETTERS + delivery_id(flow, key)):
         return _place(flow, "failed", f"Dead letter {letter['id']}: {letter['reason']}")
+    if not waiting and (claim := Claims(store, flow).of([key]).get(key)) is not None and not claim.is_own:
+        return _place(flow, "manual", "The row with this key is not the hub's. If it is that person's, erase it there.")
     if not waiting:
         return _place(flow, "erased")
     paused = store.rows.get(state.PAUSED + flow.name)

@@ -143,6 +143,11 @@ class Comparison:
         self._see_skipped()
         return self._seen.repeats
 
+    def unlisted(self, keys: list[str]) -> list[str]:
+        """After `listed`: those of the keys under which the system has no row."""
+        self._see_skipped()
+        return self._seen.absent(keys)
+
     def _see_skipped(self) -> None:
         while self._skipped:
             self._seen.update(self._skipped.pop().keys)

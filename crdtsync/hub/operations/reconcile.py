@@ -37,7 +37,7 @@ from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.pages import Invalid, chunks
 from crdtsync.hub.partitions.layout import part_in
 from crdtsync.hub.pii import Cipher
-from crdtsync.hub.spec import Entity, HubConfig
+from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.state import State
 
 Row = dict[str, Any]
@@ -205,7 +205,7 @@ class Reconciler:
             if obstacle := side.obstacle(differences[0].kind, merged):
                 outcome.note(obstacle)
                 continue
-            if key in claims and claims[key].status != "allowed":
+            if key in claims and claims[key].status != "allowed" and event is not None:
                 outcome.note(f"Rows that wait for a decision, or are not the hub's, are left alone. {CONFLICTS}")
                 continue
             keys.append(key)
@@ -232,23 +232,19 @@ class Reconciler:
             return False
         report, gap = verifications.load_report(store, flow.name, fingerprint), verifications.open_gap(store, flow.name)
         if report is not None and (report.question or report.has_changed or (gap and _is_suspect(gap))):
-            reason = "The hub's own verification is judging them."
+            reason, advice = "The hub's own verification is judging them.", DECIDE
         else:
             reached = cascades.in_other_systems(self._config, store, self._routes, side.route, keys)
-            harm = Harm(
-                "reconcile",
-                comparison.read + len(vanished),
-                len(keys),
-                sum(each.rows for each in reached),
-                vouched=0 if max_deletes == MAX_DELETES else max_deletes,
-                doubt=comparison.doubt_about_absence() if vanished else "",
-            )
-            reason = judge(flow, harm).reason
-        if reason and report is not None:
-            store.rows.put(state.VERIFY_REQUESTS + flow.name, state.unique_id())
+            doubt_about = comparison.doubt_about_absence() if vanished else ""
+            harm = Harm("reconcile", comparison.read + len(vanished), len(keys), doubt=doubt_about)
+            harm = dataclasses.replace(harm, cascaded=sum(each.rows for each in reached))
+            vouched = 0 if max_deletes == MAX_DELETES else max_deletes
+            reason = judge(flow, dataclasses.replace(harm, vouched=vouched)).reason
+            advice = DECIDE if report is not None else _advice_without_verification(flow, harm)
         if reason:
-            advice = DECIDE if report is not None else "If they are right, give their number as --max-deletes."
             outcome.note(f"No deletion was applied to {len(keys):,} missing records. {reason} {advice}")
+            if report is not None:
+                store.rows.put(state.VERIFY_REQUESTS + flow.name, state.unique_id())
         return not reason
 
     def _repair(self, side: Side, keys: list[str], events: list[Event]) -> None:
@@ -331,3 +327,9 @@ def _is_removal(side: Side, mismatch: Mismatch) -> bool:
 
 def _is_suspect(gap: verifications.OpenGap) -> bool:
     return gap.is_reload or "held" in gap.kinds
+
+
+def _advice_without_verification(flow: Flow, harm: Harm) -> str:
+    if judge(flow, dataclasses.replace(harm, vouched=harm.rows)).action == "pass":
+        return f"If they are really gone, run it again with --max-deletes {max(harm.rows, MAX_DELETES + 1)}."
+    return "To decide about them in a conflict, remove `verify = false` from the flow."

@@ -8,6 +8,8 @@ from __future__ import annotations
 import time
 from typing import Literal
 
+from msgspec.structs import replace
+
 from crdtsync.hub import state
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.effects import Effect
@@ -47,7 +49,7 @@ class Questions:
         self._outside = 0  # of the vanished ones, those that have only left the flow's filter
         self._cascades: list[Effect] = []
         self._uncounted: list[str] = []  # the keys whose cascades matter only to a new conflict
-        self._verdict = Verdict()
+        self._verdict, self._digest = Verdict(), ""  # see `Question.missing`
 
     def _cause_of(self, gap: OpenGap | None) -> Cause:
         if "held" in self._kinds or self.is_cascade:
@@ -74,7 +76,8 @@ class Questions:
         reached = [] if doubt else self._count_cascades(keys)
         harm = Harm(self._cause, table_rows, len(keys), sum(each.rows for each in reached), doubt=doubt)
         verdict = judge(flow, harm, allowances.allowed(self._store, flow, self._side.route.fingerprint))
-        if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited(len(keys))):
+        self._digest = state.digest(sorted(keys)) if verdict.action == "delay" else ""
+        if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited()):
             return "follow"
         self._verdict, self._cascades, self._outside = verdict, reached, len(outside)
         self._uncounted = keys if doubt else []
@@ -98,34 +101,32 @@ class Questions:
             return "An earlier question about missing records has no answer that covers them."
         return ""
 
-    def _has_waited(self, missing: int) -> bool:
-        """Whether no row has come back, and no gap has followed, for as long as a reload may pause."""
+    def _has_waited(self) -> bool:
+        """Whether the very same records have been missing for as long as a reload may pause."""
         earlier = self._earlier
-        if not self._flow.reload_wait:
-            return True
-        is_same = earlier is not None and (earlier.records, earlier.gap) == (missing, self._gap_id)
-        return earlier is not None and is_same and 0 < earlier.passes_at <= time.time()
+        is_over = earlier is not None and earlier.missing == self._digest and earlier.passes_at <= time.time()
+        return is_over or not self._flow.reload_wait
 
     def ask(self) -> Question | None:
         """At the end of the pass, bring the flow's conflict up to date.  Returns what waits for a person now."""
         held, earlier = self._reverted.rows + self._vanished.rows, self._earlier
         if held and earlier is not None and self._still_covers(earlier, held):
-            return Question(earlier.conflict, earlier.records, self._gap_id, earlier.cause, earlier.passes_at)
+            return replace(earlier, gap=self._gap_id)
         for row in flow_conflicts.open_conflicts_of(self._store, self._flow.name, *KINDS):
             reason = "A new conflict replaces it." if held else f"{self._flow.system} agrees with the hub again."
             flow_conflicts.lapse(self._store, row["id"], reason)
         if not held:
             return None
         passes_at = time.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
-        return Question(self._open(passes_at), held, self._gap_id, self._cause, passes_at)
+        return Question(self._open(passes_at), held, self._gap_id, self._cause, passes_at, self._digest)
 
     def _still_covers(self, earlier: Question, held: int) -> bool:
         row = self._store.rows.get(state.OPEN_CONFLICTS + earlier.conflict)
         if row is None:  # an answer that came during this pass is for the next one
             is_answered = bool(flow_conflicts.winner_of(self._store, earlier.conflict))
             return is_answered and not self.answer and earlier.gap == self._gap_id
-        if (is_delayed := self._verdict.action == "delay") or earlier.passes_at:  # its wait begins again
-            return is_delayed == bool(earlier.passes_at) and (held, self._gap_id) == (earlier.records, earlier.gap)
+        if self._digest or earlier.missing:  # with other records, the wait begins again
+            return self._digest == earlier.missing
         return held <= earlier.records + self._flow.deletes_max and (row["kind"] == "restore") == self.is_restore
 
     def _open(self, passes_at: float) -> str:
@@ -149,7 +150,7 @@ class Questions:
                 self._store, flow, "restore", reason, follow=follow, keep=keep, why=why, effects=effects
             )
         if passes_at:
-            why += f" Without an answer, the records are deleted at {instant(passes_at)}, unless more rows come back."
+            why += f" Unanswered, they go at {instant(passes_at)} (`reload_wait`), unless more rows come back."
         return flow_conflicts.open_conflict(
             self._store,
             flow,

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from crdtsync.hub.gate.claims import Claims
-from crdtsync.hub.operations.comparison import Mismatch
+from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
+from crdtsync.hub.pages import chunks
 from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
 
 DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together
@@ -20,6 +21,7 @@ class TargetPass(Pass):
         extras: list[tuple[Mismatch, float]] = []
         for page, mismatches, delivered_until in self._listed():
             self.tally.foreign += len(page.keyless)
+            self._review_agreeing(page.keys, mismatches)
             ours = self._own(mismatches)
             self._repair([each for each in ours if not _is_extra(each)], delivered_until)
             extras += [(each, delivered_until) for each in ours if _is_extra(each)]
@@ -27,6 +29,7 @@ class TargetPass(Pass):
                 self._delete(extras)
         self._delete(extras)
         self.tally.records -= self.tally.foreign
+        self._forget_departed()
         if not self._job.connector.records_expire(self._flow):
             for mismatches in self._comparison.absent():
                 self._repair(mismatches, self._delivered_at_start)
@@ -49,6 +52,21 @@ class TargetPass(Pass):
         if strangers and self._flow.name in self._job.source.surveyed:
             self._claims.note_foreign(strangers)
         return own
+
+    def _review_agreeing(self, keys: list[str], mismatches: list[Mismatch]) -> None:
+        """Have the gate look again at the rows that it has not overwritten, and that somebody has corrected since."""
+        if self._claims.withheld_at:
+            claims = self._claims.of(list(set(keys).difference(each.key for each in mismatches)))
+            self.repairs.queue(key for key, claim in claims.items() if claim.status == "held" and not claim.is_own)
+
+    def _forget_departed(self) -> None:
+        """The target has deleted these rows of its own.  A claim under a record's key ends with the next write."""
+        foreign = (key for key, claim in self._claims.items() if claim.status == "foreign") if self._claims.any else ()
+        for keys in chunks(foreign, KEYS_AT_ONCE):
+            gone = self._comparison.unlisted(keys)
+            states = zip(gone, self._side.states(self._job.pipeline.state, gone), strict=True)
+            self._claims.drop(key for key, (merged, _) in states if not merged.version)
+            self._rest(False)
 
     def _delete(self, extras: list[tuple[Mismatch, float]]) -> None:
         """It empties the list."""

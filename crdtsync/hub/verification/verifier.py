@@ -114,7 +114,16 @@ class Verifier:
             return self._has_calmed_down(schedule, gap)
         is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
         has_waited = question is not None and 0 < question.passes_at <= time.time()
-        return is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED
+        if is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED:
+            return True
+        return gap is not None and self._may_be_reloaded(schedule, gap)
+
+    def _may_be_reloaded(self, schedule: Schedule, gap: OpenGap) -> bool:
+        """Whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
+        if not (gap.is_reload or "held" in gap.kinds) or (finished := schedule.report.finished) is None:
+            return False
+        since_pass, quiet = time.time() - finished, self._source.gaps.quiet_for(schedule.flow)
+        return QUIET_SECONDS <= quiet < since_pass and since_pass > (finished - gap.since) / 2
 
     def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
         """What is missing in the middle of a reload, or of a burst of deletions, is not what will be missing."""
@@ -131,10 +140,10 @@ class Verifier:
             return False
         if delivery is None or schedule.side.writer is None:
             return True
+        if why_writes_wait(self._pipeline, schedule.side.writer.flow, to_repair=not flow.inbound):
+            return flow.inbound  # the writes wait for the passes over the sources
         if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
             return True  # the deliveries wait for this pass
-        if not flow.inbound and why_writes_wait(self._pipeline, flow, to_repair=True):
-            return False
         has_first_copy = flow.inbound or delivery.delivered_until > 0
         return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
 
@@ -244,7 +253,7 @@ class Verifier:
             if gap is not None and verifications.open_gap(self._store, flow.name) == gap:
                 self._store.rows.delete(state.GAPS + flow.name)
                 self._source.gaps.stop_watching(flow)
-        if gap is not None and "held" in gap.kinds:
+        if gap is not None:
             self._source.gaps.release_brake(flow)
 
     def _note_failure(self, schedule: Schedule, message: str) -> None:

@@ -40,12 +40,12 @@ class Site:
         for each in (erp, shop):
             each.run(f"CREATE TABLE item {COLUMNS}")
 
-    def start(self, erp="", shop="", directions=("in", "out"), more=""):
-        """`erp` and `shop` are keys of their flows."""
+    def start(self, erp="", shop="", directions=("in", "out"), more="", name="item"):
+        """`erp` and `shop` are keys of their flows, whose names end in `name`."""
         self.stop()
         text = '[entities.item]\nresource = "item"\n' + _system("erp", self.erp) + _system("shop", self.shop)
-        for name, keys, direction in zip(("erp", "shop"), (erp, shop), directions, strict=True):
-            text += f'[[flows]]\nname = "{name}.item"\nsystem = "{name}"\nentity = "item"\n'
+        for system, keys, direction in zip(("erp", "shop"), (erp, shop), directions, strict=True):
+            text += f'[[flows]]\nname = "{system}.{name}"\nsystem = "{system}"\nentity = "item"\n'
             text += f'direction = "{direction}"\nlatency_max = 0\n{keys}\n'
         self.running = self._hub(text + more)
         self.store = self.running.pipeline.state

@@ -145,9 +145,10 @@ def test_the_brake_holds_a_whole_deletion_of_most_rows_and_an_answer_can_release
     assert len(site.conflicts()) == 1
 
 
+@pytest.mark.parametrize("where", ["", pytest.param('where = "kind >= `0`"', marks=long)])
 @pytest.mark.parametrize("source", KINDS)
-def test_a_nightly_deletion_and_a_reload_in_one_transaction_pass_the_brake(site, source):
-    site = site(source).filled(2500, erp=BRAKE)
+def test_a_nightly_deletion_and_a_reload_in_one_transaction_pass_the_brake(site, source, where):
+    site = site(source).filled(2500, erp=f"{BRAKE}\n{where}")
     site.erp.run("DELETE FROM item WHERE id > 1400")
     site.await_equal()
     rows = ", ".join(f"({id}, 'Reloaded', 1)" for id in range(1, 1391))
@@ -162,6 +163,14 @@ def test_a_truncation_that_is_refilled_in_its_transaction_is_judged_at_once(site
     site.erp.run("TRUNCATE item; INSERT INTO item SELECT n, 'Reloaded', 1 FROM generate_series(1, 18) n")
     site.await_equal()
     assert not site.conflicts()
+    changes = history.history(site.store, Selection(entity="item"), limit=20)["changes"]
+    assert len({change["transaction"] for change in changes}) == 1
+
+
+def test_a_new_name_does_not_hide_a_sources_new_where(site):
+    site = site().filled(20, erp='where = "kind >= `0`"')
+    site.start(erp='where = "kind >= `1`"', name="renamed")
+    assert effects(site.question("deletions")) == [("item", "delete", 4)]
 
 
 @pytest.mark.parametrize("source", KINDS)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.selection import Selection
 from tests.hub.gate.site import COLUMNS, effects, insert, items
@@ -125,3 +126,53 @@ def test_swapped_directions_do_not_overwrite_the_source(site):
     site.start(directions=("out", "in"))
     assert effects(site.question("existing")) == [("item", "change", 2)]
     assert name_of(site.erp, 1) == "New"
+
+
+def test_a_row_that_is_corrected_is_adopted_and_so_are_all_once_the_flow_is_two_way(site):
+    site = site()
+    insert(site.erp, range(1, 4)), insert(site.shop, [1], "Own")
+    site.start(shop=ASK)
+    site.question("existing")
+    site.shop.run("UPDATE item SET name = 'Lamp 1' WHERE id = 1")
+    site.verify()
+    site.await_equal()
+    site.stop()
+    insert(site.erp, [4]), insert(site.shop, [4], "Own")
+    site.start(shop=ASK)
+    site.decide("existing", "shop")
+    site.await_healthy()
+    site.start(directions=("both", "both"))
+    site.erp.run("UPDATE item SET name = 'New' WHERE id IN (1, 4)")
+    site.await_equal()
+
+
+def test_a_row_from_an_unconfirmed_attempt_is_the_hubs(site):
+    site = site().filled(3, shop=ASK)
+    actions.pause(site.store, "shop")
+    insert(site.erp, [4])
+    until(lambda: site.running.node.map("item:4").value)
+    insert(site.shop, [4])
+    site.erp.run("UPDATE item SET name = 'New' WHERE id = 4")
+    until(lambda: site.running.node.map("item:4")["name"] == "New")
+    actions.resume(site.store, "shop")
+    site.await_equal()
+    assert not site.conflicts()
+
+
+def test_forget_says_that_a_targets_own_row_stays(site):
+    site = site()
+    insert(site.erp, [1]), insert(site.shop, [1], "Own")
+    site.start(shop=ASK)
+    site.question("existing")
+    places = {row["flow"]: row["status"] for row in actions.forget(site.store, "item", "1")}
+    assert (places["shop.item"], name_of(site.shop, 1)) == ("manual", "Own 1")
+
+
+def test_nothing_is_remembered_of_a_row_that_the_target_has_deleted_again(site):
+    site = site().filled(3)
+    claims = Claims(site.store, site.running.config.flows[1])
+    insert(site.shop, [7, 8], "Own")
+    site.verify()
+    site.shop.run("DELETE FROM item WHERE id = 7")
+    site.verify()
+    assert [key for key, _ in claims.items()] == ["8"]

@@ -60,7 +60,7 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
             are_ids_unique=bool(system),
             renewable_ids=["database"],
             instance=f"{database}/{started}",
-            history=f"{system}/{database}/{timeline}",
+            history="" if is_standby else f"{system}/{database}/{timeline}",
             predecessors=[f"{system}/{database}/{earlier}" for earlier in range(1, timeline)],
             promoted=_promoted(db, timeline),
             ids_in_position={"server": read.system, "database": str(read.database)} if read and system else {},

@@ -30,7 +30,7 @@ def identity(client: Client, flows: Sequence[Flow]) -> Identity:
         f"{server}, database {database}",
         is_empty=all(_is_empty(client, flow) for flow in flows),
         instance=ids.get("run_id", ""),
-        history=ids.get("master_replid", ""),
+        history=ids.get("master_replid", "") if info.get("role") == "master" else "",
         predecessors=[ids["master_replid2"]] if "master_replid2" in ids else [],
     )
 
