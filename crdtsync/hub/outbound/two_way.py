@@ -10,7 +10,7 @@ from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.edits.aliases import note_aliases
-from crdtsync.hub.links.edit import EXISTS, UNKNOWN, Snapshot
+from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.outbound.failures import Failures
@@ -107,7 +107,9 @@ class TwoWay:
         return intent
 
     def _intent(self, merged: Merged, link: Link, levels: Levels, force: bool) -> Intent | None:
-        if not merged.version or (link.unmerged and link.unmerged != merged.inputs.get(self._flow.link)):
+        if not merged.version and not _was_deleted_unpublished(merged):
+            return None
+        if link.unmerged and link.unmerged != merged.inputs.get(self._flow.link):
             return None  # writing before another node has merged this system's edit would undo the edit
         values = self._differences(merged, link, levels)
         if link.refused and not force and (EXISTS not in values or values == link.refused):
@@ -266,6 +268,11 @@ class TwoWay:
         record.dirty[self._route.link_prefix] = self._route.rules
         if edited:
             record.touch(edited)
+
+
+def _was_deleted_unpublished(merged: Merged) -> bool:
+    """Created and deleted in one page.  A system has its row all the same if the hub was restored since writing it."""
+    return merged.deleted_at > NEVER and merged.moved is None
 
 
 def _is_refusal_moot(merged: Merged, link: Link) -> bool:

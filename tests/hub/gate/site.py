@@ -37,6 +37,7 @@ def _system(name, database):
 class Site:
     def __init__(self, hub, erp, shop):
         self._hub, self.erp, self.shop, self.running = hub, erp, shop, None
+        self.node = None  # a test may open its own
         for each in (erp, shop):
             each.run(f"CREATE TABLE item {COLUMNS}")
 
@@ -47,7 +48,7 @@ class Site:
         for system, keys, direction in zip(("erp", "shop"), (erp, shop), directions, strict=True):
             text += f'[[flows]]\nname = "{system}.{name}"\nsystem = "{system}"\nentity = "item"\n'
             text += f'direction = "{direction}"\nlatency_max = 0\n{keys}\n'
-        self.running = self._hub(text + more)
+        self.running = self._hub(text + more, node=self.node)
         self.store = self.running.pipeline.state
 
     def filled(self, rows, *, reviews=False, **flows):
