@@ -30,6 +30,8 @@ HAZARDS = ("kills", "overlaps", "erp is written", "copies rename", "filters", "o
 class Table:
     """Rows in a list, so that two can have one key.  The hub does not know a row's `own`."""
 
+    surveyed = frozenset()
+
     def __init__(self, clock):
         self.clock, self.rows, self.log, self.read = clock, [], [], 0
 
@@ -154,6 +156,7 @@ class World:
 
     def deliver(self, name):
         flow_delivery, backlog = self.deliveries[name]
+        flow_delivery._survey()
         return flow_delivery._deliver_next_batch(backlog)
 
     def step(self):

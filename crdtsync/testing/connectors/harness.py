@@ -83,6 +83,7 @@ class Harness:
         config = parse(ENTITY + toml, self._folder / "hub.toml")
         for flow in config.flows:  # the cases cause failures, and should not wait long after them
             flow.backoff, flow.backoff_max, flow.breaker_pause = Seconds(0.02), Seconds(0.2), Seconds(0.2)
+            flow.reload_wait = Seconds(0)
         return config
 
     def put(self, records: dict[str, Item]) -> None:

@@ -10,7 +10,8 @@ from crdtsync.hub.connectors.postgres import replication
 from crdtsync.hub.connectors.sqlite import database as sqlite_database
 from crdtsync.hub.logs import boundaries, cursors
 from crdtsync.hub.operations import actions
-from crdtsync.hub.outbound.ordered import finder, first_copy, group, pieces, window
+from crdtsync.hub.outbound import first_copy
+from crdtsync.hub.outbound.ordered import finder, group, pieces, window
 from crdtsync.hub.outbound.ordered.transaction import Transaction
 from tests.hub.helpers import ready, until
 from tests.hub.ordering.support import ORDERS, await_equal, contents, hub_file, letters, series
