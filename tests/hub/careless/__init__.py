@@ -8,6 +8,7 @@
 | `stores`        | Redis and OpenSearch                                                       |
 | `application`   | the steady writes                                                          |
 | `administrator` | the actions                                                                |
+| `mistakes`      | the slips that the hub has to notice, and their corrections                |
 | `hub`           | the hub's file, its process and its commands                               |
 | `trial`         | runs a schedule, watches the deletions, takes the decisions, and compares  |
 

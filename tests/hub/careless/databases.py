@@ -2,8 +2,10 @@
 
 import sqlite3
 import subprocess
+import tempfile
 import time
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 from tests.hub.careless.model import Row
 from tests.hub.careless.schedule import tables_of
@@ -32,6 +34,11 @@ class Database:
     def rows(self, entity):
         with self.transaction(writes=False) as run:
             return read_rows(run, entity)
+
+    def everything(self):
+        """The rows, and the names of all tables and of whatever else a hub creates."""
+        with self.transaction(writes=False) as run:
+            return {entity: read_rows(run, entity) for entity in self.entities}, sorted(run(self.OBJECTS))
 
     def deletions(self):
         """(entity, key, serial) of the rows that were deleted since the last call."""
@@ -75,6 +82,7 @@ def insert_rows(run, table, rows):
 
 class Sqlite(Database):
     DELETIONS = "CREATE TABLE deletions (mark text DEFAULT (hex(randomblob(8))), entity text, id text, serial integer)"
+    OBJECTS = "SELECT name FROM sqlite_master"
 
     def __init__(self, name, folder):
         super().__init__(name)
@@ -86,6 +94,10 @@ class Sqlite(Database):
 
     def close(self):
         pass
+
+    def another(self):
+        """An empty database with the same tables."""
+        return Sqlite(self.name, Path(tempfile.mkdtemp(dir=self._path.parent)))
 
     @contextmanager
     def transaction(self, locked="", *, writes=True):
@@ -165,6 +177,10 @@ class Postgres(Database):
             RETURN NULL;
         END $$
     """
+    OBJECTS = """
+        SELECT tablename FROM pg_tables UNION ALL SELECT pubname FROM pg_publication
+        UNION ALL SELECT slot_name FROM pg_replication_slots WHERE database = current_database()
+    """
 
     def __init__(self, name, host):
         super().__init__(name)
@@ -183,6 +199,10 @@ class Postgres(Database):
         if self._host.server.process is not None:
             self._drop_database(self._database)
             self._drop_database("restored")
+
+    def another(self):
+        """An empty database with the same tables, in the same server."""
+        return Postgres(self.name, self._host)
 
     def _disconnect(self):
         if self._connection is not None:

@@ -1,6 +1,7 @@
 """The hub as an operator has it: a file, a process with a log, and commands."""
 
 import json
+import shutil
 import subprocess
 import sys
 
@@ -11,7 +12,8 @@ from tests.hub.servers import free_port
 from tests.system.integration.waiting import until
 
 
-def hub_file(schedule, systems):
+def hub_file(schedule, systems, flows=None):
+    """`flows` has other settings for some tables."""
     lines = []
     for entity in ENTITIES:
         lines += [f"[entities.{entity}.fields]", 'serial = "lww"', 'name = "lww"', 'price = "lww"']
@@ -21,12 +23,12 @@ def hub_file(schedule, systems):
         flow = {**table._asdict(), "name": table.flow, "resource": table.entity, "latency_max": 0}
         flow |= {"breaker_pause": 1, "verify_every": 1 if table in schedule.verified_often else 0}
         if table.is_read:
-            flow["deletes_max"] = DELETES_MAX
+            flow |= {"deletes_max": DELETES_MAX, "reload_wait": schedule.reload_wait}
         if table.system == "cache":
             flow |= {"resource": table.entity + ":{key}", "mode": "write-through"}
         if table.system == "search":
             flow["resource"] = systems["search"].index
-        lines += ["[[flows]]", *_settings(flow)]
+        lines += ["[[flows]]", *_settings(flow | (flows or {}).get(table, {}))]
     return "\n".join(lines)
 
 
@@ -37,9 +39,13 @@ def _settings(values):
 class Hub:
     def __init__(self, folder, text):
         self._folder, self._address, self._process = folder, f"127.0.0.1:{free_port()}", None
-        self.log = folder / "hub.log"
+        self.file, self.log = folder / "hub.toml", folder / "hub.log"
         self.log.touch()
-        (folder / "hub.toml").write_text(text)
+        self.file.write_text(text)
+
+    @property
+    def is_running(self):
+        return self._process is not None and self._process.poll() is None
 
     def start(self):
         """It leaves a running hub alone."""
@@ -52,7 +58,7 @@ class Hub:
             self._process = subprocess.Popen(
                 command, cwd=self._folder, env=environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
-        until(lambda: self._starts() > starts or self._process.poll() is not None, 120)
+        until(lambda: self._starts() > starts or not self.is_running, 120)
 
     def _starts(self):
         return self.log.read_text().count(" is ready: ")
@@ -63,19 +69,45 @@ class Hub:
             self._process.wait()
             self._process = None
 
-    def _command(self, *arguments):
-        assert self._process.poll() is None, "The hub has ended by itself."
-        return call("hub", *arguments, "--node", self._address, "-o", "json")
+    def stop(self):
+        if self.is_running:
+            self._process.terminate()
+            assert self._process.wait(120) == 0
+        self._process = None
+
+    def restart_with(self, text):
+        """Returns the hub file's former text."""
+        former = self.file.read_text()
+        self.stop()
+        self.file.write_text(text)
+        self.start()
+        return former
+
+    def back_up(self):
+        self.stop()
+        shutil.rmtree(self._folder / "backup", ignore_errors=True)
+        shutil.copytree(self._folder / "node", self._folder / "backup")
+        self.start()
+
+    def restore(self):
+        """It leaves the hub stopped."""
+        self.stop()
+        shutil.rmtree(self._folder / "node")
+        (self._folder / "backup").rename(self._folder / "node")
+
+    def command(self, *arguments):
+        assert self.is_running, "The hub has ended by itself."
+        return call("hub", *map(str, arguments), "--node", self._address, "-o", "json")
 
     def strict_status(self):
         """(whether `status --strict` passes, its output).  A hub that does not answer yet has no flows."""
-        done = self._command("status", "--strict")
+        done = self.command("status", "--strict")
         found = json.loads(done.out) if done.out else {}
         return done.code == 0, {"flows": [], "open_conflicts": 0, "problems": [done.err], "warnings": []} | found
 
-    def open_conflicts(self):
-        return json.loads(self._command("conflicts", "list", "--status", "open").out)
+    def conflicts(self, status="open"):
+        return json.loads(self.command("conflicts", "list", "--status", status).out)
 
     def resolve(self, conflict, side):
         """It may be refused, if the hub has replaced the conflict meanwhile."""
-        self._command("conflicts", "resolve", conflict["id"], "--side", side, "--reason", "test", "--by", "test")
+        self.command("conflicts", "resolve", conflict["id"], "--side", side, "--reason", "test", "--by", "test")

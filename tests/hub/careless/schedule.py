@@ -52,7 +52,7 @@ def rounds_of(seed):
 
 
 class Step(NamedTuple):
-    action: str  # a method of `Administrator`
+    action: str  # a method of `Administrator` or of `Mistakes`
     system: str = ""
     entity: str = ""
     how: str = ""
@@ -74,13 +74,23 @@ class Round:
     decision: str  # "follow" the system, or "keep" the hub's state
     hub_is_down: bool  # during the loss
     steps: list[Step]
+    while_waiting: Step | None = None  # done before the decision about the loss
 
 
 class Schedule:
-    def __init__(self, seed):
-        self.seed, self._random = seed, random.Random(seed)
+    def __init__(self, seed, *, makes_mistakes=True):
+        self.seed, self._random, self._random_mistake = seed, random.Random(seed), random.Random(f"mistakes {seed}")
         self.kinds = {"erp": "postgres", "branch": "sqlite", "mirror": self._random.choice(["postgres", "sqlite"])}
         self.rounds = [self._round() for _ in range(rounds_of(seed))]
+        self.mistakes = self._mistakes()  # before the first round
+        for round in self.rounds:
+            if round.loss and round.loss.system != "mirror" and self._random_mistake.random() < 0.5:
+                round.while_waiting = Step("reconcile", round.loss.system)
+        if not makes_mistakes:
+            self.mistakes = []
+        # With the long wait, a person decides about the few rows that a reload leaves out.
+        is_slow = any(step.action == "reload_slowly" for step in self.mistakes)
+        self.reload_wait = 600 if is_slow else 2
         # The other flows are verified only after gaps, so a gap that goes unnoticed fails the test.
         self.verified_often = {table for table in TABLES if self._random.random() < 0.5}
         self.verified_often |= {step.table for step in self.steps() if self._leaves_no_gap(step)}
@@ -92,7 +102,21 @@ class Schedule:
         return is_silent or (empties and self.kinds[step.system] == "sqlite")
 
     def steps(self):
-        return [step for round in self.rounds for step in (round.loss, *round.steps) if step]
+        of_rounds = [step for round in self.rounds for step in (round.loss, *round.steps, round.while_waiting) if step]
+        return [*self.mistakes, *of_rounds]
+
+    def _mistakes(self):
+        pick = self._random_mistake
+        mistakes = [
+            Step("swap_addresses", "erp" if self.kinds["mirror"] == "postgres" else "branch"),
+            Step("name_another_database", pick.choice(list(self.kinds))),
+            Step("mistype_where", *pick.choice(SQL_TABLES)[:2], pick.choice(["in the name", "in the value"])),
+            Step("name_another_key", *pick.choice(SOURCES)[:2]),
+            Step("name_another_table", *pick.choice(SQL_TABLES)[:2]),
+            Step("restore_hub"),
+            Step("reload_slowly", *pick.choice(SOURCES)[:2]),
+        ]
+        return pick.sample(mistakes, pick.randint(1, 3))
 
     def _round(self):
         pick = self._random
@@ -140,11 +164,12 @@ class Schedule:
 
     def __str__(self):
         often = ", ".join(sorted(table.flow for table in self.verified_often))
-        lines = [f"mirror: {self.kinds['mirror']}; verified often: {often}"]
+        lines = [f"mirror: {self.kinds['mirror']}; verified often: {often}", "mistakes:"]
+        lines += [f"    {step}" for step in self.mistakes]
         for number, round in enumerate(self.rounds, 1):
             down = " while the hub is down" * round.hub_is_down
             lines.append(f"round {number}: " + (f"{round.loss}{down}; {round.decision}" if round.loss else "no loss"))
-            lines += [f"    {step}" for step in round.steps]
+            lines += [f"    {step}" for step in (*round.steps, round.while_waiting) if step]
         return "\n".join(lines)
 
 

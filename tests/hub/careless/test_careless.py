@@ -13,14 +13,16 @@ from tests.hub.careless.trial import Trial
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.redis import redis_server  # noqa: F401
 
-QUICK = (3, 37, 51)
+QUICK = {3: False, 17: True, 37: False}  # by seed: whether it makes its mistakes, each of which restarts the hub twice
 
 
 def seeds():
+    """(seed, whether it makes its mistakes)."""
     if not (chosen := os.environ.get("CARELESS_SEEDS")):
-        return [seed if seed in QUICK else pytest.param(seed, marks=pytest.mark.long) for seed in range(100)]
+        others = [pytest.param(seed, True, marks=pytest.mark.long) for seed in range(100) if not QUICK.get(seed)]
+        return [*QUICK.items(), *others]
     ranges = [part.split("-") for part in chosen.split(",")]
-    return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
+    return [(seed, True) for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
 
 
 @pytest.fixture(scope="module")
@@ -29,17 +31,17 @@ def hosts():
         yield {"erp": erp, "mirror": mirror}
 
 
-def test_the_quick_seeds_have_every_action():
+def test_the_quick_seeds_have_every_action_of_a_round():
     def actions(seeds):
-        return {step.action for seed in seeds for step in Schedule(seed).steps()}
+        return {step.action for seed in seeds for step in Schedule(seed, makes_mistakes=False).steps()}
 
     assert actions(QUICK) == actions(range(100))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds())
-def test_every_system_ends_up_right(seed, tmp_path, hosts, redis_server, opensearch_server):  # noqa: F811
-    schedule, systems = Schedule(seed), {}
+@pytest.mark.parametrize(("seed", "makes_mistakes"), seeds())
+def test_every_system_ends_up_right(seed, makes_mistakes, tmp_path, hosts, redis_server, opensearch_server):  # noqa: F811
+    schedule, systems = Schedule(seed, makes_mistakes=makes_mistakes), {}
     with ExitStack() as stack:
         for name, kind in schedule.kinds.items():
             database = Postgres(name, hosts[name]) if kind == "postgres" else Sqlite(name, tmp_path)

@@ -6,8 +6,9 @@ from contextlib import contextmanager
 
 from tests.hub.careless.administrator import Administrator
 from tests.hub.careless.application import Application
+from tests.hub.careless.mistakes import Mistakes
 from tests.hub.careless.model import DELETES_MAX, Model
-from tests.hub.careless.schedule import SOURCES, TABLES
+from tests.hub.careless.schedule import SOURCES, TABLES, TARGETS
 
 PATIENCE = 90  # s for the systems to become equal
 WRITE_PAUSE = 0.02
@@ -22,6 +23,8 @@ class Trial:
         self._schedule, self._systems, self._hub, self._model = schedule, systems, hub, Model()
         self._application = Application(self._model, systems, schedule.seed)
         self._administrator = Administrator(self._model, systems, hub, schedule.seed)
+        self._mistakes = Mistakes(schedule, self._model, systems, hub, writing=self._writing, settle=self._settle)
+        self._while_waiting = None  # the mistake to make before the next decision about its system
         self._errors = []  # of the threads
         self._differences, self._complaints = [], []  # at the last look
 
@@ -31,6 +34,8 @@ class Trial:
                 self._insert_everywhere(FIRST_ROWS)
                 self._hub.start()
                 self._settle()
+                for step in self._schedule.mistakes:
+                    self._make_mistake(step)
                 for round in self._schedule.rounds:
                     self._play(round)
             self._watch_deletions()
@@ -72,6 +77,10 @@ class Trial:
             for table in SOURCES:
                 self._application.insert(table, number)
 
+    def _make_mistake(self, step):
+        self._model.note("", str(step))
+        getattr(self._mistakes, step.action)(step)
+
     # -- a round
 
     def _play(self, round):
@@ -86,7 +95,9 @@ class Trial:
                 time.sleep(step.pause)
             self._hub.start()
             time.sleep(AFTERMATH)
+        self._while_waiting = round.while_waiting
         self._settle()
+        self._while_waiting = None
         with self._model.lock:
             self._watch_deletions()
             self._model.end_round()
@@ -119,10 +130,11 @@ class Trial:
                         f"{table.flow}: {key} should exist, and was deleted.\n{self._model.story(key)}"
                     )
 
-    def _settle(self):
+    def _settle(self, *, decides=True):
         """Wait until all systems are as expected and the status agrees.  Take the decisions that the hub asks for.
 
         A last row in each source proves that the hub has read up to here, so the status is not one from before.
+        Unless a person `decides`, the hub's questions have to lapse.
         """
         self._insert_everywhere(1)
         deadline = time.monotonic() + PATIENCE
@@ -134,18 +146,27 @@ class Trial:
             self._complaints = [*status["problems"], *status["warnings"]]
             if status["open_conflicts"]:
                 assert not passes, "`status --strict` passes while a decision waits."
-                self._decide()
+                if decides:
+                    self._decide()
             elif passes and not self._differences and not any(flow["lag"] for flow in status["flows"]):
                 return
-            verdict = "says that all is well" if passes else "fails, and no decision waits"
+            verdict = "says that all is well" if passes else f"fails, with {status['open_conflicts']} conflicts"
             assert began < deadline, f"The systems do not come to rest. `status --strict` {verdict}."
             time.sleep(min(max(2 * (time.monotonic() - began), 0.1), 2))  # leaves the hub most of a busy machine
 
     def _decide(self):
         """Where the model has no loss, all that the hub can have missed are the application's own changes."""
-        for conflict in self._hub.open_conflicts():
+        for conflict in self._hub.conflicts():
+            if conflict["kind"] == "removals" and any(table.flow == conflict["flow"] for table in TARGETS):
+                self._model.note("", f"{conflict['flow']}: delete. {conflict['reason']}")
+                self._hub.resolve(conflict, "hub")  # `_watch_deletions` judges each of these rows
+                continue
             table = next((table for table in SOURCES if table.flow == conflict.get("flow")), None)
             assert table, f"No edits were concurrent, but the hub has this conflict: {conflict}"
+            assert conflict["kind"] in ("deletions", "restore"), f"Nothing calls for this question: {conflict}"
+            if self._while_waiting and table in self._model.decisions:
+                step, self._while_waiting = self._while_waiting, None
+                self._make_mistake(step)
             if any(table.flow in complaint for complaint in self._complaints):
                 with self._model.lock:
                     self._watch_deletions()
