@@ -1,4 +1,4 @@
-"""Hub processes of version 0.2.0 are replaced by this version.  The release comes from the git history."""
+"""Hub processes of versions 0.2.0 and 0.3.0 are replaced by this version.  The releases come from the git history."""
 
 import base64
 import io
@@ -26,12 +26,14 @@ from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub import test_kills as kills
 from tests.hub.servers import free_port
+from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite
 from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 
-RELEASE = "25300da8"
+RELEASES = {"0.2.0": "25300da8", "0.3.0": "05d7b637"}
 NEW = Path(crdtsync.__file__).parent.parent
 NAMES = ("a", "b", "c")
 PATIENCE = 120
@@ -79,18 +81,26 @@ TABLES = {
 }
 
 
-@pytest.fixture(scope="module")
-def old(tmp_path_factory):
-    """The folder of the release.  It runs on the pure kernels."""
-    archive = subprocess.run(
-        ["git", "archive", RELEASE, "crdtsync"], cwd=Path(__file__).parents[2], capture_output=True
-    )
+def unpacked(version, folders):
+    """The folder of a release.  It runs on the pure kernels."""
+    commit = RELEASES[version]
+    archive = subprocess.run(["git", "archive", commit, "crdtsync"], cwd=Path(__file__).parents[2], capture_output=True)
     if archive.returncode:
-        pytest.skip(f"this clone lacks the commit {RELEASE}")
-    folder = tmp_path_factory.mktemp("release")
+        pytest.skip(f"this clone lacks the commit {commit}")
+    folder = folders.mktemp("release")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(folder, filter="data")
     return folder
+
+
+@pytest.fixture(scope="module")
+def old(tmp_path_factory):
+    return unpacked("0.2.0", tmp_path_factory)
+
+
+@pytest.fixture(scope="module")
+def before_the_gate(tmp_path_factory):
+    return unpacked("0.3.0", tmp_path_factory)
 
 
 def invocation(version, *arguments):
@@ -416,3 +426,91 @@ def test_a_cluster_is_upgraded_one_node_at_a_time(old, tmp_path):
     for member in (a, b, c):
         text = member.log.read_text()
         assert not [line for line in text.splitlines() if "Error" in line and refusal not in line]
+
+
+# -- from 0.3.0, with the file that its `hub init` has written
+
+STORE_TABLES = """
+    CREATE TABLE customer (id serial PRIMARY KEY, name varchar(40) NOT NULL, since timestamp);
+    CREATE TABLE invoice (
+        id serial PRIMARY KEY, customer_id int NOT NULL REFERENCES customer ON DELETE CASCADE, label varchar(40),
+        cents int);
+    CREATE TABLE country (code varchar(8) PRIMARY KEY, name varchar(40), rate numeric(10, 2));
+    INSERT INTO customer (name, since) SELECT 'Customer ' || n, '2026-01-01' FROM generate_series(1, 50) n;
+    INSERT INTO invoice (customer_id, label, cents) SELECT 1 + n % 50, 'No. ' || n, n FROM generate_series(1, 300) n;
+    INSERT INTO country SELECT 'C' || n, 'Country ' || n, n / 10.0 FROM generate_series(1, 30) n;
+"""
+STORE_QUERIES = {
+    "customer": "SELECT name FROM customer",
+    "invoice": "SELECT label, cents, name FROM invoice JOIN customer ON customer.id = customer_id",
+    "country": "SELECT code, name FROM country",
+}
+
+
+def audit(database):
+    """From now on, each write to a row of the application's tables is listed in the table `audit`."""
+    database.run("CREATE TABLE audit (entry varchar(40))")
+    for table in STORE_QUERIES:
+        for verb in ("INSERT", "UPDATE", "DELETE"):
+            name, entry = f"audit_{table}_{verb}", f"INSERT INTO audit VALUES ('{verb} {table}')"
+            action = f"BEGIN {entry}; END"
+            if isinstance(database, Postgres):
+                body = f"BEGIN {entry}; RETURN NULL; END"
+                database.run(
+                    f"CREATE FUNCTION {name}() RETURNS trigger LANGUAGE plpgsql SET search_path = public AS $${body}$$"
+                )
+                action = f"EXECUTE FUNCTION {name}()"
+            database.run(f"CREATE TRIGGER {name} AFTER {verb} ON {table} FOR EACH ROW {action}")
+
+
+def audited(database):
+    return sorted(entry for (entry,) in database.run("SELECT entry FROM audit"))
+
+
+def come_to_rest(member, version, source, target):
+    def is_at_rest():
+        time.sleep(0.3)
+        same = all(sorted(source.run(query)) == sorted(target.rows(query) or ()) for query in STORE_QUERIES.values())
+        return same and member.command(version, "verify").returncode == 0
+
+    until(is_at_rest, PATIENCE)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("kind", ["mariadb", "sqlite"])
+@pytest.mark.parametrize("options", [(), ("--two-way",)], ids=["one-way", "two-way"])
+def test_a_hub_from_before_the_gate_asks_nothing_and_writes_nothing(before_the_gate, kind, options, tmp_path, request):
+    source, file = Postgres(request.getfixturevalue("postgres_dsn")), tmp_path / "hub.toml"
+    target = MariaDB(request.getfixturevalue("mariadb_url")) if kind == "mariadb" else SQLite(tmp_path / "copy.db")
+    source.run(STORE_TABLES)
+    init = invocation(before_the_gate, "hub", "init", file, "--from", source.url, "--to", target.url, *options)
+    subprocess.run(**init, check=True, capture_output=True)
+    member = Member(tmp_path, "a", file)
+    with ExitStack() as stack:
+        stack.callback(member.kill)
+        member.start(before_the_gate)
+        come_to_rest(member, before_the_gate, source, target)
+        source.run("UPDATE invoice SET cents = 0 WHERE id <= 20", "DELETE FROM invoice WHERE id > 280")
+        if options:
+            target.run("INSERT INTO customer (name) VALUES ('Of the copy')", "DELETE FROM country WHERE code = 'C9'")
+        come_to_rest(member, before_the_gate, source, target)
+        audit(source)
+        audit(target)
+        come_to_rest(member, before_the_gate, source, target)
+        member.stop() if kind == "mariadb" else member.kill()
+
+        for _ in range(2):  # the second start finds what the first has stored
+            member.start(NEW)
+            come_to_rest(member, NEW, source, target)
+            assert member.status()["healthy"]
+            assert (audited(source), audited(target)) == ([], [])
+            member.stop()
+
+        # The rows that the release has written are the hub's own, so it changes and deletes them unasked.
+        source.run("UPDATE customer SET name = 'Renamed' WHERE id = 1", "DELETE FROM invoice WHERE id = 2")
+        member.start(NEW)
+        source.run("INSERT INTO country VALUES ('new', 'New', 1)")
+        come_to_rest(member, NEW, source, target)
+        assert audited(source) == audited(target) == ["DELETE invoice", "INSERT country", "UPDATE customer"]
+        assert json.loads(member.run(NEW, "conflicts", "list", "--status", "all", "-o", "json")) == []
+    assert "Traceback" not in member.log.read_text()
