@@ -32,7 +32,7 @@ class Conflicts:
     """Writes conflicts into the record's unit of work, so that they are stored together with its merge."""
 
     def __init__(self, store: State, stats: Stats) -> None:
-        self._rows, self._stats = store.rows, stats
+        self.store, self._rows, self._stats = store, store.rows, stats
 
     def logged(self, record: Record, name: str, candidates: list[Candidate]) -> bool:
         """Whether a policy has already decided between these very edits."""
@@ -86,6 +86,11 @@ class Conflicts:
         if row := self._open_row(record, name):
             record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"reason": reason}
             record.touch(())
+
+    def open_policy(self, record: Record, name: str) -> str:
+        """The field's policy when its open conflict began, or "" if it has none."""
+        row = self._open_row(record, name)
+        return str(row["policy"]) if row else ""
 
     def negative_level(self, record: Record, name: str) -> int | None:
         """The level of a ledger that is below its `min`, as of its last merge."""

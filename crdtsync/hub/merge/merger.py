@@ -19,6 +19,7 @@ from crdtsync.hub.merge.policies import RESOLUTION, Candidate, Policies, disagre
 from crdtsync.hub.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.merge.totals import Total
+from crdtsync.hub.merge.undated import UNDATED, UndatedEdits
 from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -51,7 +52,7 @@ class Merger:
         self._ledgers = Ledgers(fields, routes, conflicts)
         self._totals = [Total(name, parts, self._ledgers) for name, parts in fields.totals.items()]
         self._single_ledgers = fields.stored_ledgers.difference(*fields.totals.values())
-        self._creations = Creations(routes, conflicts)
+        self._creations, self._undated = Creations(routes, conflicts), UndatedEdits(routes, conflicts)
         self._limits = {
             name: threshold(spec.review_above) for name, spec in specs.items() if spec.review_above is not None
         }
@@ -237,7 +238,8 @@ class Merger:
             conflicts.open(record, name, spec, "error", candidates, f"The policy failed: {error!r:.300}")
             return None
         contested = len(candidates) > 1 and spec.merge not in ACCUMULATING and disagree(candidates, winner)
-        if spec.merge == "manual" and self._waits_for_a_choice(record, name, candidates, winner, contested):
+        is_manual = spec.merge == "manual" or self._undated.applies(record, name, spec, candidates, contested)
+        if is_manual and self._waits_for_a_choice(record, name, candidates, winner, contested):
             return None
         if self._waits_for_a_review(record, name, winner):
             return None
@@ -250,8 +252,8 @@ class Merger:
     def _waits_for_a_choice(
         self, record: Record, name: str, candidates: list[Candidate], winner: Candidate, contested: bool
     ) -> bool:
-        """Under the policy `manual`, open a conflict between concurrent edits, or keep it open while they differ."""
-        merged = record.merged
+        """Open a conflict between concurrent edits, or keep it open while they differ."""
+        merged, spec = record.merged, self._policies.field(name)
         if merged.open_conflict(name) == "manual":
             since = merged.conflicts[name].since
             contested = any(one.value != winner.value for one in candidates if since is None or one.time >= since)
@@ -260,7 +262,7 @@ class Merger:
         if name not in merged.values:  # both arrived at once: publish the earlier meanwhile
             merged.values[name] = candidates[-2].value
             set_winner(record, name, candidates[-2])
-        self._conflicts.open(record, name, self._policies.field(name), "manual", candidates)
+        self._conflicts.open(record, name, spec, "manual", candidates, "" if spec.merge == "manual" else UNDATED)
         return True
 
     def _waits_for_a_review(self, record: Record, name: str, winner: Candidate) -> bool:

@@ -12,6 +12,7 @@ from crdtsync.hub.identity.restores import OUTDATED
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
 from crdtsync.hub.merge import level_conflicts
+from crdtsync.hub.merge.undated import UNDATED
 from crdtsync.hub.operations import health, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
@@ -99,11 +100,12 @@ def status(store: State) -> Row:
         places.append((row["system"], row["flow"], row["kind"]))
         losses += [row] if row.get("lost") else []
     letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
-    conflicts, disputed, doubts = [], 0, []
+    conflicts, disputed, undated, doubts = [], 0, 0, []
     asked: dict[str, list[Row]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
         conflicts.append((row["entity"], row["deadline"]))
         disputed += row["kind"] == level_conflicts.KIND
+        undated += row.get("reason") == UNDATED
         if row["kind"] in health.QUESTIONS:
             asked[row["flow"]].append(row)
         doubts += [f"{row['reason']} See: crdtsync hub conflicts show {row['id']}"] if row["kind"] == "identity" else []
@@ -139,6 +141,8 @@ def status(store: State) -> Row:
         warnings.append(
             f"Unexplained stock levels that wait for a person: {disputed:,}. See: crdtsync hub conflicts list"
         )
+    if undated:
+        warnings.append(f"Edits that the restored hub cannot order: {undated:,}. See: crdtsync hub conflicts list")
     found = {"problems": problems, "warnings": warnings, **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])

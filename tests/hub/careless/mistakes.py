@@ -92,16 +92,23 @@ class Mistakes:
     # -- the hub's own state
 
     def restore_hub(self, step):
-        """The hub may ask about the deletions that it has forgotten."""
+        """The hub may ask about the deletions that it has forgotten, and about edits whose order it cannot tell.
+
+        Nobody writes to the rows that are newer than the copy.  If one went, a target's row would count as foreign.
+        """
+        model = self._model
+        known = {entity: set(rows) for entity, rows in model.rows.items()}
         with self._writing():
             self._hub.back_up()
             time.sleep(LASTS)
         self._settle()
         self._hub.restore()
+        model.resting = {entity: rows.keys() - known[entity] for entity, rows in model.rows.items()}
         with self._writing():
             self._hub.start()
             time.sleep(LASTS)
         self._settle()
+        model.resting = {entity: set() for entity in model.rows}
 
     # -- tables
 

@@ -4,6 +4,7 @@ import threading
 import time
 from contextlib import contextmanager
 
+from crdtsync.hub.merge.undated import UNDATED
 from tests.hub.careless.administrator import Administrator
 from tests.hub.careless.application import Application
 from tests.hub.careless.mistakes import Mistakes
@@ -160,6 +161,10 @@ class Trial:
             if conflict["kind"] == "removals" and any(table.flow == conflict["flow"] for table in TARGETS):
                 self._model.note("", f"{conflict['flow']}: delete. {conflict['reason']}")
                 self._hub.resolve(conflict, "hub")  # `_watch_deletions` judges each of these rows
+                continue
+            if conflict["reason"] == UNDATED:
+                latest = getattr(self._model.rows[conflict["entity"]][conflict["key"]], conflict["field"])
+                self._hub.resolve(conflict, next(one["system"] for one in conflict["sides"] if one["value"] == latest))
                 continue
             table = next((table for table in SOURCES if table.flow == conflict.get("flow")), None)
             assert table, f"No edits were concurrent, but the hub has this conflict: {conflict}"

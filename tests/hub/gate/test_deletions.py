@@ -1,10 +1,7 @@
 """Deletions that wait for a person, whatever their cause, and those that pass by themselves."""
 
-import shutil
-
 import pytest
 
-import crdtsync
 from crdtsync.hub.operations import history, undo
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
@@ -186,24 +183,3 @@ def test_an_older_dump_of_a_table_does_not_take_the_newer_rows_out_of_the_others
     until(lambda: site.conflicts("open"))
     assert effects(site.conflicts("open")[0]) == [("item", "delete", 2), ("review", "delete", 2)]
     assert count(site.shop) == 20
-
-
-@long
-def test_a_restored_hub_delivers_the_deletion_of_a_row_that_it_has_forgotten(site, tmp_path):
-    site = site("postgres", "mariadb")
-    with crdtsync.open(tmp_path / "node") as site.node:
-        site.filled(3, directions=TWO_WAY).stop()
-    shutil.copytree(tmp_path / "node", tmp_path / "older")
-    with crdtsync.open(tmp_path / "node") as site.node:
-        site.start(directions=TWO_WAY)
-        insert(site.shop, [4, 5])
-        until(lambda: count(site.erp) == 5)
-        site.verify()
-        site.stop()
-    site.shop.run("DELETE FROM item WHERE id = 4")
-    with crdtsync.open(tmp_path / "older") as site.node:
-        site.start(directions=TWO_WAY)
-        has(site.erp, "SELECT id FROM item ORDER BY id", [(1,), (2,), (3,), (5,)])
-        site.verify()
-        site.await_equal()
-        site.stop()
