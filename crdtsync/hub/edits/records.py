@@ -204,7 +204,7 @@ class RecordReader:
             record.touch(edited)
             record.caused_by(arrival, self._flow.system)
             link.correlation = arrival.correlation
-            if EXISTS in edited and event.type == "insert":
+            if EXISTS in edited and event.type == "insert" and not event.own:
                 record.inserted.add(self._flow.link)
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level

@@ -56,7 +56,9 @@ class Creations:
     def __init__(self, routes: Sequence[Route], conflicts: Conflicts) -> None:
         """`routes` are those that read its records."""
         self._routes, self._conflicts = routes, conflicts
-        self._matter = len(routes) > 1 and any(route.two_way for route in routes)
+        # With local ids, the rows under one of the hub's keys are always one record.
+        shared = [route for route in routes if route.mapper.fields.entity.ids != "local"]
+        self._matter = len(shared) > 1 and any(route.two_way for route in shared)
 
     def review(self, work: Work, record: Record, *, has_remote_edits: bool) -> dict[str, Any] | None:
         """Open, update or close the conflict.  Returns the values that the record must get in spite of its edits."""
@@ -107,8 +109,6 @@ class Creations:
 
     def _collide(self, work: Work, record: Record, rows: list[Creator]) -> bool:
         earlier, later = rows[0], rows[-1]
-        if earlier.route.mapper.fields.entity.ids == "local":  # rows under one of the hub's keys are always one record
-            return False
         mark = record.merged.conflicts.get(WHOLE_RECORD)
         if mark is not None and mark.since is not None and later.edit.time <= mark.since:
             return False

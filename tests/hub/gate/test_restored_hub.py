@@ -30,18 +30,22 @@ def copy_a_filled_hub(site, tmp_path):
     shutil.copytree(tmp_path / "node", tmp_path / "older")
 
 
-def test_the_deletion_of_a_row_that_the_hub_has_forgotten_is_delivered(site, tmp_path):
+@pytest.mark.parametrize("deleter", ["erp", "shop"])
+def test_the_deletion_of_a_row_that_the_hub_has_forgotten_is_delivered(site, tmp_path, deleter):
     site = site("postgres", "mariadb")
     copy_a_filled_hub(site, tmp_path)
     with running(site, tmp_path / "node"):
-        insert(site.shop, [4, 5])
-        until(lambda: count(site.erp) == 5)
+        insert(site.erp, [4, 5])
+        insert(site.shop, [6, 7])
+        until(lambda: count(site.erp) == count(site.shop) == 7)
         site.verify()
-    site.shop.run("DELETE FROM item WHERE id = 4")
+    getattr(site, deleter).run("DELETE FROM item WHERE id IN (4, 6)")
     with running(site, tmp_path / "older"):
-        has(site.erp, "SELECT id FROM item ORDER BY id", [(1,), (2,), (3,), (5,)])
+        for each in site.erp, site.shop:
+            has(each, "SELECT id FROM item ORDER BY id", [(1,), (2,), (3,), (5,), (7,)])
         site.verify()
         site.await_equal()
+        assert count(site.erp) == 5
 
 
 def test_an_old_value_in_a_later_update_of_the_row_reverts_no_edit(site, tmp_path):

@@ -146,8 +146,11 @@ class Application:
         ):
             self._invoices[address] = (*self._invoices[address][:2], quantity)
 
-    def _delete_invoice(self, name):
-        address = self._some_open(name, "invoices")
+    def delete_newest_invoice(self, name):
+        self._delete_invoice(name, self._open[name]["invoices"][-1])
+
+    def _delete_invoice(self, name, address=None):
+        address = address or self._some_open(name, "invoices")
         line = f"DELETE FROM invoice_line WHERE {_of_invoice(address)}"
         if self._commit(name, line, f"DELETE FROM invoice WHERE billing_address = '{address}'"):
             del self._invoices[address]

@@ -131,8 +131,14 @@ def test_a_wrong_resource(site, system, entity):
 def test_the_directory_of_the_hub_is_restored(site):
     site.hub.back_up()
     site.work(60)
-    site.settle()
-    site.hub.restore()
+    with site.application.paused():
+        site.settle()
+        for name in site.databases:
+            site.application.add_invoice(name)
+        site.settle()
+        site.hub.restore()
+        for name in site.databases:
+            site.application.delete_newest_invoice(name)
     site.work(10)
     site.hub.start()
     site.work(20)
