@@ -35,7 +35,7 @@ def test_the_page_shows_the_example():
 def test_the_connector_passes_the_contracts(project):
     (project / "test_stockroom.py").write_text(TESTS)
     output = run_pytest(project)
-    assert "15 passed, 4 skipped" in output, output  # the example has no gaps, ranges or epochs
+    assert "15 passed, 7 skipped" in output, output  # the example has no gaps, ranges, epochs, identity or look-up
 
 
 @pytest.mark.slow
