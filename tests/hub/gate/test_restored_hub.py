@@ -1,6 +1,7 @@
 """What the applications do between the copy of the hub's directory and its restore."""
 
 import shutil
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -39,6 +40,7 @@ def test_the_deletion_of_a_row_that_the_hub_has_forgotten_is_delivered(site, tmp
         insert(site.shop, [6, 7])
         until(lambda: count(site.erp) == count(site.shop) == 7)
         site.verify()
+    time.sleep(1)  # MariaDB dates a change in whole seconds, and a restored hub has only those dates
     getattr(site, deleter).run("DELETE FROM item WHERE id IN (4, 6)")
     with running(site, tmp_path / "older"):
         for each in site.erp, site.shop:
