@@ -125,7 +125,6 @@ class Mistakes:
                 self._stays_unhealthy()
                 with model.lock, database.transaction(table.entity) as run:
                     insert_rows(run, table.entity, dict(batch))
-            self._hub.command("verify", table.flow)  # not every flow has regular passes, at which the question lapses
         self._settle(decides=False)
         model.resting[table.entity] = set()
 

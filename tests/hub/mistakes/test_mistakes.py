@@ -160,7 +160,6 @@ def test_a_truncated_table_is_loaded_slowly(site):
             rows = f"SELECT * FROM loaded WHERE invoice_line_id % {RELOAD_BATCHES} = {batch}"
             site.erp.run(f"INSERT INTO invoice_line {rows}")
         site.erp.run("DROP TABLE loaded")
-        site.hub.command("verify", "erp.invoice_line.invoice_line")  # or the question lapses at the next regular pass
         site.settle()
 
 
