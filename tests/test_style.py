@@ -102,6 +102,7 @@ ARROWS = {
     "sim": {"devtools.sim"},  # likewise
 }
 # Within the hub, a folder or module imports only those before it.  The first line is shared by all.
+# A module that is named by itself has that place, and not its folder's.
 HUB_LAYERS = [
     "__init__ _native catalogue codec compiled connector connector_faults effects expressions identities json_null"
     " jsontext packed pieces pii shares spec spelling state terms tracing units whole_rows",

@@ -40,7 +40,7 @@ class Content(NamedTuple):
     columns: Sequence[str]
     rows: Sequence[Row]
     key: Sequence[str]  # the columns by which its rows are found
-    is_unique: bool  # otherwise a row is told from others with its key by all its values
+    is_unique: bool  # if not, rows that share a key are told apart by all their values
     names: Sequence[str] = ()
 
 

@@ -1,4 +1,4 @@
-"""Which systems have told this process, since its start, whether the hub's state was restored."""
+"""The systems whose marks the hub has read since its start.  A mark shows whether the hub's state was restored."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Edits whose order a restored hub cannot tell.  A person chooses between them, as under the policy `manual`.
 
-A log shows a whole row, and not which columns were set.  So a value that the hub has written in its lost time passes
-for a part of the row's next update, and would win against the true edits before that update.
+A log shows a whole row, and not which columns were set.  A restored hub has forgotten the values that it wrote after
+the copy was made.  It would take one for a part of the row's next update, and let it win against newer edits.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class UndatedEdits:
         self._flows, self._conflicts = [route.flow.name for route in routes], conflicts
 
     def applies(self, record: Record, name: str, field: Field, candidates: list[Candidate], contested: bool) -> bool:
-        """Whether a field's last two edits are such a pair, or have a conflict from when they were."""
+        """Whether the order of a field's last two edits is unknown, or a conflict about that is still open."""
         if field.merge != "lww":
             return False
         if record.merged.open_conflict(name) == "manual":
@@ -35,6 +35,6 @@ class UndatedEdits:
         return earlier.time > state_time or earlier.time == later.time == state_time
 
     def _state_time(self) -> float:
-        """Of the copy that the hub was restored from, while it is reading its sources again.  Otherwise 0."""
+        """When the hub's restored state was last current.  It is 0 once the hub has read its sources again."""
         gaps = (verifications.open_gap(self._conflicts.store, flow) for flow in self._flows)
         return max((gap.state_time for gap in gaps if gap), default=0)

@@ -72,7 +72,7 @@ def _nodes(remote: Remote, stack: ExitStack) -> list[Any]:
 
 
 def _opened_copy(path: Path, stack: ExitStack) -> Any:
-    """Opening a store writes to it, and converts one of an earlier version."""
+    """A plan must change nothing, but opening a store writes to it, and may migrate its format."""
     import crdtsync
 
     copy = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="crdtsync-plan-")), "store")

@@ -25,7 +25,7 @@ UPSERT = f"""
 
 
 class FileIdentity:
-    """Each transaction opens the file anew.  After `identify`, it fails if the file has lost the marks seen so far."""
+    """Notices a replaced file: after `identify`, a transaction fails if the file lacks a mark that it had."""
 
     def __init__(self, database: Database, system: str, flows: Sequence[Flow]) -> None:
         self._database, self._system, self._flows = database, system, flows
