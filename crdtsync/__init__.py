@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync import errors
 from crdtsync.errors import CrdtsyncError
+from crdtsync.support import moved as _moved  # noqa: F401  (it installs the finder of old import paths)
 
 if TYPE_CHECKING:
     from crdtsync import aio as aio

@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from crdtsync.client.aio.handles import AsyncMVRegister as AsyncMVRegister
     from crdtsync.client.aio.handles import AsyncORSet as AsyncORSet
     from crdtsync.client.aio.handles import AsyncPNCounter as AsyncPNCounter
-    from crdtsync.keywords import ConnectSettings, OpenSettings
     from crdtsync.node.aio_open import PendingNode
     from crdtsync.node.node import TransportFactory
+    from crdtsync.settings.keywords import ConnectSettings, OpenSettings
 
 
 def open(

@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from crdtsync.bounds import INTEGER_MAX, MANY, SOME
 from crdtsync.errors import ConfigError, InsecureAddress
-from crdtsync.http_proxy import parse_proxy, without_password
+from crdtsync.settings.bounds import INTEGER_MAX, MANY, SOME
+from crdtsync.settings.http_proxy import parse_proxy, without_password
 
 KIB, MIB = 1024, 1024 * 1024
 PART_BYTES = 512 * KIB

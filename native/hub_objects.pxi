@@ -17,7 +17,7 @@ cdef enum:
 
 @cython.final
 cdef class Maker:
-    """For a dataclass with slots and no `__post_init__`, or for its subclass in crdtsync.hub.packed."""
+    """For a dataclass with slots and no `__post_init__`, or for its subclass in crdtsync.hub.kit.packed."""
 
     cdef object kind
     cdef tuple defaults

@@ -12,9 +12,9 @@ from crdtsync.cli.main import crdtsync
 from crdtsync.cli.options import SECONDS, Duration
 from crdtsync.daemon.settings.parse import checked, from_text
 from crdtsync.daemon.settings.table import settings
-from crdtsync.durations import EXPECTED
 from crdtsync.errors import ConfigError
-from crdtsync.hub.units import Seconds
+from crdtsync.hub.kit.units import Seconds
+from crdtsync.settings.durations import EXPECTED
 
 READERS = {
     "settings file": lambda text: checked(settings()["close_timeout"], text),

@@ -15,7 +15,7 @@ PACKAGE = ROOT / "crdtsync"
 GENERATED = PACKAGE / "transport" / "pb"
 
 # Who may import whom, as ARCHITECTURE.md draws it.  A name stands for itself and all below it.
-LEAVES = {"errors", "bounds", "config", "durations", "keywords", "portable", "threads", "version"}
+LEAVES = {"errors", "config", "settings", "support", "version"}
 KERNELS = LEAVES | {"kernels"}
 CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
@@ -24,16 +24,12 @@ QUERY_CALLS = {"query.live", "query.request", "query.results"}  # without the en
 PUBLIC = DATATYPES | {"__init__", "access", "handles", "query", "node", "service", "client", "security"}
 ARROWS = {
     "errors": set(),
-    "bounds": set(),
-    "durations": set(),
-    "portable": set(),
-    "threads": set(),
-    "asgi": {"errors", "config"},
-    "content_coding": set(),
+    "support": set(),
     "version": set(),
-    "http_proxy": {"errors"},
-    "config": {"errors", "bounds", "http_proxy"},
-    "keywords": {"config"},
+    "settings": {"errors"},
+    "settings.keywords": {"config"},
+    "config": {"errors", "settings.bounds", "settings.http_proxy"},
+    "listener": {"errors", "config"},
     "_native": set(),
     "kernels": {"_native"},
     "clocks": KERNELS,
@@ -43,8 +39,8 @@ ARROWS = {
     "handles": DATATYPES,
     "storage": DATATYPES,
     "replication": DATATYPES,
-    "security": LEAVES | {"http_proxy", "membership.workers"},
-    "transport": LEAVES | {"http_proxy", "security", "replication.messages", "rows.packed", "membership.records"},
+    "security": LEAVES | {"membership.workers"},
+    "transport": LEAVES | {"security", "replication.messages", "rows.packed", "membership.records"},
     "backup": DATATYPES | {"storage"},
     "query": ROWS | {"storage.util.atomic_file"},
     "node": DATATYPES | {"handles", "query", "storage", "replication", "security", "transport", "backup"},
@@ -66,15 +62,15 @@ ARROWS = {
         "transport.loop",
     },
     "__init__": LEAVES | QUERY_CALLS | {"node", "handles", "service", "client", "aio", "rows.columns"},
-    "aio": {"node", "client", "keywords"},
+    "aio": {"node", "client", "settings"},
     "testing": LEAVES | {"__init__", "transport.memory"},
     "testing.connectors": LEAVES | {"__init__", "hub"},
     "files": LEAVES,
     "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
     # Of the store, the public API only. A view reads no store.
-    "hub": LEAVES | {"asgi", "content_coding", "__init__", "files", "query.views", "query.tokens"},
-    "web": PUBLIC | {"asgi", "content_coding", "hub", "replication.peers"},
-    "daemon": PUBLIC | {"asgi", "hub", "web", "transport.descriptors"},
+    "hub": LEAVES | {"listener", "__init__", "files", "query.views", "query.tokens"},
+    "web": PUBLIC | {"listener", "hub", "replication.peers"},
+    "daemon": PUBLIC | {"listener", "hub", "web", "transport.descriptors"},
     "daemon.workers": PUBLIC | {"daemon", "hub", "storage.directory", "storage.filenames", "storage.util.atomic_file"},
     "cli": PUBLIC
     | {
@@ -95,7 +91,7 @@ ARROWS = {
     "devtools": PUBLIC | {"daemon", "hub", "testing", "transport", "replication.messages", "replication.peers"},
     "devtools.sim": DATATYPES
     | {"handles", "replication", "storage", "transport.wire", "transport.base", "transport.field_codecs"},
-    "devtools.bench": PUBLIC | {"asgi", "storage", "hub"},  # measures the store alone, too
+    "devtools.bench": PUBLIC | {"listener", "storage", "hub"},  # measures the store alone, too
     "doctor": PUBLIC | {"daemon", "storage", "transport", "web.settings"},
     "__main__": {"cli"},
     "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths
@@ -104,11 +100,10 @@ ARROWS = {
 # Within the hub, a folder or module imports only those before it.  The first line is shared by all.
 # A module that is named by itself has that place, and not its folder's.
 HUB_LAYERS = [
-    "__init__ _native catalogue codec compiled connector connector_faults effects expressions identities json_null"
-    " jsontext packed pieces pii shares spec spelling state terms tracing units whole_rows",
-    "gate.policy", "connectors", "leases", "links", "pages", "mapping", "logs", "config", "records",
+    "__init__ _native connector spec kit store tracing gate.effects tasks",
+    "gate.policy", "connectors", "leases", "links", "core.pages", "mapping", "logs", "config", "records",
     "identity.known identity.judgement identity.checks identity.witnesses", "ids", "merge", "edits", "commit",
-    "verification.budget", "pipeline", "gate.claims gate.allowances", "identity", "worker", "kept", "partitions.keys",
+    "verification.budget", "core", "gate.claims gate.allowances", "identity", "tasks.worker", "kept", "partitions.keys",
     "gate", "partitions", "inbound", "outbound", "runtime.roles", "derived", "operations",
     "gate.review gate.preview gate.gatekeeper", "tables", "upkeep", "verification", "runtime", "operations.plan",
 ]  # fmt: skip
@@ -120,7 +115,7 @@ HEAVY = {
     "grpc": {"transport", "security", "service", "client", "devtools.bench"},
     "grpc_health": {"service"},
     "grpc_reflection": {"service"},
-    "cryptography": {"security", "hub.pii", "access.provider", "testing.identity_provider"},
+    "cryptography": {"security", "hub.store.pii", "access.provider", "testing.identity_provider"},
     "jwt": {"access.provider", "access.key_set", "testing.identity_provider"},
     "click": {"cli"},
     "rich": {"cli", "devtools.demo"},
@@ -229,11 +224,11 @@ def test_no_module_is_forgotten() -> None:
 
 
 def test_nothing_depends_on_the_standard_executor() -> None:
-    """It refuses work once the main thread has ended; `crdtsync.threads` does not."""
-    exempt = {"threads", "devtools.bench"}
+    """It refuses work once the main thread has ended; `crdtsync.support.threads` does not."""
+    exempt = {"support.threads", "devtools.bench"}
     pattern = re.compile(r"asyncio\.to_thread|ThreadPoolExecutor|run_in_executor\(None")
     users = [dotted(path) for path in modules() if pattern.search(path.read_text())]
-    assert not [name for name in users if not covered(name, exempt)], "use crdtsync.threads"
+    assert not [name for name in users if not covered(name, exempt)], "use crdtsync.support.threads"
 
 
 def function_lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:

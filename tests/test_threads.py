@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from crdtsync.threads import ThreadPool, run_in_thread
+from crdtsync.support.threads import ThreadPool, run_in_thread
 from tests.system.integration.waiting import until
 
 
@@ -104,7 +104,7 @@ async def main():
     assert await to_thread(int, "ff", base=16) == 255
 asyncio.run(main())
 """
-    run_after_main("from crdtsync.threads import to_thread" + after, after, tmp_path)
+    run_after_main("from crdtsync.support.threads import to_thread" + after, after, tmp_path)
 
 
 def test_failed_dials_are_diagnosed_after_the_main_thread(tmp_path: Path) -> None:

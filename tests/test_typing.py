@@ -7,7 +7,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from crdtsync import config, keywords
+from crdtsync import config
+from crdtsync.settings import keywords
 
 PROGRAM = """
 import dataclasses

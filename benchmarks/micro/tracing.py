@@ -26,11 +26,11 @@ from typing import Any
 import crdtsync
 from crdtsync import hub
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.outbound.delivery import Delivery
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
 
 EVENTS, PAGE = 500, 100
 POLICIES = {"mirrored": "lww", "merged": "max"}

@@ -177,7 +177,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def ensure_utf8_mode() -> None:
     """Re-execute in Python's UTF-8 mode if the locale is not UTF-8, because keys and values always are."""
     if sys.getfilesystemencoding() != "utf-8" and sys.executable:
-        from crdtsync.portable import command_line
+        from crdtsync.support.portable import command_line
 
         os.execv(sys.executable, [os.fsencode(sys.executable), b"-X", b"utf8", *command_line()])
 

@@ -15,8 +15,8 @@ import click
 
 from crdtsync.cli.output import FORMS, Printer, say
 from crdtsync.daemon.escape import safe
-from crdtsync.durations import parse_duration
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
+from crdtsync.settings.durations import parse_duration
 
 if TYPE_CHECKING:
     from crdtsync.client import Client

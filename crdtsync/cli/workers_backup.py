@@ -17,7 +17,7 @@ from crdtsync.daemon.workers.directory import WorkersDirectory
 from crdtsync.errors import BackupMismatch, CrdtsyncError, Unavailable
 from crdtsync.membership.placement import partition_patterns
 from crdtsync.membership.workers import worker_number
-from crdtsync.portable import sync_directory
+from crdtsync.support.portable import sync_directory
 
 if TYPE_CHECKING:
     from crdtsync.client.admin import AdminClient

@@ -282,7 +282,7 @@ def _serve_web(stack: ExitStack, settings: Effective) -> tuple[Context | None, s
     service, config, metrics, url = settings.service, settings.config, "", ""
     if not (service.http or service.metrics):
         return None, metrics, url
-    from crdtsync.asgi import Listener
+    from crdtsync.listener.asgi import Listener
     from crdtsync.web.server import Context, HttpServer
 
     context = Context(settings.web)

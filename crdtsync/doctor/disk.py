@@ -12,9 +12,9 @@ from pathlib import Path
 from crdtsync.config import MIB, Config
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
 from crdtsync.errors import CrdtsyncError
-from crdtsync.portable import file_system
 from crdtsync.storage.directory import JOURNAL, LOCK, MARKER, TABLE, check_marker
 from crdtsync.storage.table.lmdb_kv import ROOM_FOR_ERRORS
+from crdtsync.support.portable import file_system
 
 LOW_SPACE = 1024 * MIB
 LOW_INODES = 100

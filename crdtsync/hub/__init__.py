@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
-    from crdtsync.hub.catalogue import Catalogue, Column, ForeignKey, TableDefinition
     from crdtsync.hub.config import load, parse
     from crdtsync.hub.connector import (
         IDLE_SECONDS,
@@ -33,32 +32,33 @@ if TYPE_CHECKING:
         Unavailable,
         Write,
     )
-    from crdtsync.hub.connector_faults import ConnectorBug
-    from crdtsync.hub.identities import Identity, Mark
+    from crdtsync.hub.kit.catalogue import Catalogue, Column, ForeignKey, TableDefinition
+    from crdtsync.hub.kit.connector_faults import ConnectorBug
+    from crdtsync.hub.kit.identities import Identity, Mark
+    from crdtsync.hub.kit.units import Seconds
+    from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
     from crdtsync.hub.merge.policies import Candidate
     from crdtsync.hub.partitions.layout import bucket_of
-    from crdtsync.hub.pieces import whole_value
     from crdtsync.hub.runtime.runner import Hub, run
     from crdtsync.hub.spec import Field, Flow, HubConfig, System, Table
-    from crdtsync.hub.units import Seconds
-    from crdtsync.hub.whole_rows import CascadedRows, WholeRow
+    from crdtsync.hub.store.pieces import whole_value
 
 _MODULES = {
-    "catalogue": ("Catalogue", "Column", "ForeignKey", "TableDefinition"),
+    "kit.catalogue": ("Catalogue", "Column", "ForeignKey", "TableDefinition"),
     "config": ("load", "parse"),
     "connector": (
         "IDLE_SECONDS", "Backlog", "Connector", "Event", "Gap", "Page", "Problem", "Range", "Receipt", "Request",
         "Result", "TransactionRefused", "Transition", "Unavailable", "Write",
     ),
-    "connector_faults": ("ConnectorBug",),
-    "identities": ("Identity", "Mark"),
+    "kit.connector_faults": ("ConnectorBug",),
+    "kit.identities": ("Identity", "Mark"),
     "merge.policies": ("Candidate",),
     "partitions.layout": ("bucket_of",),
-    "pieces": ("whole_value",),
+    "store.pieces": ("whole_value",),
     "runtime.runner": ("Hub", "run"),
     "spec": ("Field", "Flow", "HubConfig", "System", "Table"),
-    "units": ("Seconds",),
-    "whole_rows": ("CascadedRows", "WholeRow"),
+    "kit.units": ("Seconds",),
+    "kit.whole_rows": ("CascadedRows", "WholeRow"),
 }  # fmt: skip
 
 __all__ = [

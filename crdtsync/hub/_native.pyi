@@ -4,8 +4,8 @@ from typing import Any, Self, TypeVar, final
 from uuid import UUID
 
 from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.core.pages import Arrival, Finding, Item, Origin, Reading
 from crdtsync.hub.logs.change_log import Change, ChangedRecord, PackedChange
-from crdtsync.hub.pages import Arrival, Finding, Item, Origin, Reading
 from crdtsync.hub.spec import Flow
 
 __test__: dict[str, Any]  # Cython makes one in every module

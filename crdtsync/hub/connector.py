@@ -25,7 +25,7 @@ it closes the instance, waits, makes a new one and resumes at the last stored po
 a timeout.
 
 Values are None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts of
-those.  So are positions and references, which the hub stores and hands back unchanged.  `crdtsync.hub.connector_faults`
+those.  So are positions and references, which the hub stores and hands back unchanged.  `crdtsync.hub.kit.connector_faults`
 has the checks of what a connector returns.
 """
 
@@ -38,13 +38,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
-from crdtsync.hub.catalogue import Catalogue
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit.catalogue import Catalogue
+from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow, System, Table
-from crdtsync.hub.whole_rows import CascadedRows, WholeRow
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 if TYPE_CHECKING:
-    from crdtsync.hub.terms import Term
+    from crdtsync.hub.kit.terms import Term
 
 IDLE_SECONDS = 0.25  # `stream` yields a page at least this often, so that the hub can pause or stop it
 
@@ -294,7 +295,7 @@ class Connector:
     counts_deliveries: ClassVar[bool] = False  # the system drops a message that `stream` takes and returns too often
     scans_cheaply: ClassVar[bool] = False  # reading it all costs no quota, so it is verified often and without pauses
     serves_partitions: ClassVar[bool] = False  # several processes may scan and write one flow, each for other keys
-    has_json_null: ClassVar[bool] = False  # it tells JSON's null from NULL; see `crdtsync.hub.json_null`
+    has_json_null: ClassVar[bool] = False  # it tells JSON's null from NULL; see `crdtsync.hub.kit.json_null`
     keeps_only_copies: ClassVar[bool] = False  # like a cache or an index: nobody adds to the records that it gets
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.
@@ -310,6 +311,7 @@ class Connector:
     has_record: Callable[[Flow, str], bool] = staticmethod(lambda flow, key: True)
     # This node's time in the role for which the instance works, with its fencing token.  None outside a running hub.
     term: Term | None = None
+    clock: Clock = SYSTEM_CLOCK  # that of the hub, which is virtual in the simulator
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         """Must not connect; do that on first use.  Relative paths in the settings start at `folder`."""
@@ -341,7 +343,7 @@ class Connector:
 
     @classmethod
     def takes_packed_writes(cls, flow: Flow) -> bool:
-        """For built-in connectors: whether `write` mostly needs no decoded fields.  See `crdtsync.hub.packed`."""
+        """For built-in connectors: whether `write` mostly needs no decoded fields.  See `crdtsync.hub.kit.packed`."""
         return False
 
     def can(self, method: str) -> bool:

@@ -9,8 +9,8 @@ from typing import Annotated, Any, ClassVar, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from crdtsync.hub.shares import Share
-from crdtsync.hub.units import Seconds
+from crdtsync.hub.kit.shares import Share
+from crdtsync.hub.kit.units import Seconds
 
 STORE = "store"  # the system that stands for writes made through the ordinary API
 QUERY = "(query)"  # in place of a system, as the source of a derived record

@@ -30,7 +30,7 @@ from crdtsync.node.watcher import Watcher
 from crdtsync.query.live import AsyncLive, Seen, Update
 from crdtsync.query.request import Parameters, Request
 from crdtsync.query.results import Rows
-from crdtsync.threads import to_thread
+from crdtsync.support.threads import to_thread
 
 if TYPE_CHECKING:
     from crdtsync.node.bucket import Bucket

@@ -12,7 +12,7 @@ from typing import Any
 
 from crdtsync.config import make_config
 from crdtsync.node.node import Node
-from crdtsync.threads import to_thread
+from crdtsync.support.threads import to_thread
 
 
 class PendingNode:

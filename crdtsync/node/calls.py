@@ -30,7 +30,7 @@ from crdtsync.rows import keys
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
-    from crdtsync.threads import ThreadPool
+    from crdtsync.support.threads import ThreadPool
     from crdtsync.transport.base import Call, CallTransport, Reply
 
 log = logging.getLogger("crdtsync.node")
@@ -90,7 +90,7 @@ class Calls:
             self._attach(transport)
 
     def _attach(self, transport: object) -> None:
-        from crdtsync.threads import ThreadPool
+        from crdtsync.support.threads import ThreadPool
         from crdtsync.transport.base import CallTransport
 
         if isinstance(transport, CallTransport):

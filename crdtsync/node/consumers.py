@@ -14,7 +14,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from crdtsync.clocks.hybrid import ms_of_stamp
@@ -310,6 +310,18 @@ class Consumer:
         self._position = self.reader.position  # after the last batch returned to the caller
         self._changed = threading.Condition(local.store.lock)
         self._woken = self._closed = self._waiting = False
+        self._on_change: Callable[[], None] | None = None
+        self._listening = ExitStack()
+
+    def listen(self, on_change: Callable[[], None]) -> None:
+        """Call `on_change` whenever `next` may have a new batch, so that one thread can serve many consumers.
+
+        It is called under the store's lock, so it must return at once. Read with `next(timeout=0)` until that returns
+        None, and also once a minute, which moves the position past the changes of other keys.
+        """
+        self._listening.close()
+        self._listening.enter_context(self.reader.listening(self._wake))
+        self._on_change = on_change
 
     def next(self, timeout: float | None = None) -> ChangeBatch | None:
         """Return the next batch, or None if there is none within `timeout` seconds or the consumer is closed.
@@ -320,14 +332,15 @@ class Consumer:
             return None
         deadline = None if timeout is None else time.monotonic() + timeout
         self._local.check()
-        with self.reader.listening(self._wake):
+        with nullcontext() if self._on_change else self.reader.listening(self._wake):
             while not self.closed:
-                self._woken = False
+                self._waiting = self._woken = False
                 batch = self.read()
                 if self.reader.more:
                     continue
                 left = IDLE_INTERVAL if deadline is None else min(IDLE_INTERVAL, deadline - time.monotonic())
                 if batch is not None or left <= 0:
+                    self._waiting = batch is None and self._on_change is not None
                     return self.deliver(batch)
                 with self._local.store.lock:
                     try:
@@ -339,7 +352,7 @@ class Consumer:
 
     @property
     def caught_up(self) -> bool:
-        """Whether a thread waits in `next`, and nothing but ignored batches has changed since. Any thread may ask."""
+        """Whether its reader waits for news, and nothing but ignored batches has changed since. Any thread may ask."""
         with self._local.store.lock:
             return self._waiting and not self._woken
 
@@ -360,6 +373,8 @@ class Consumer:
     def _wake(self) -> None:
         self._woken = True
         self._changed.notify_all()
+        if self._on_change is not None:
+            self._on_change()
 
     def commit(self, batch: ChangeBatch | None = None) -> None:
         """Store the position after `batch`, or by default after everything that `next` has returned.
@@ -389,6 +404,8 @@ class Consumer:
         """Go back to the last commit, so that the changes since then are returned again."""
         self.reader = FeedReader(self._local, self._notifier, self._options)
         self._position = self.reader.position
+        if self._on_change is not None:
+            self.listen(self._on_change)
 
     def lag(self) -> int:
         """Return the number of objects that changed after the last commit; see ConsumerInfo."""
@@ -406,6 +423,7 @@ class Consumer:
         if self._local.refusal is None:
             with self._local.store.lock:
                 self._wake()
+            self._listening.close()
 
     def __iter__(self) -> Consumer:
         return self

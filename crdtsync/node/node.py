@@ -18,7 +18,6 @@ from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo
-from crdtsync.keywords import OpenSettings
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.calls import Answering, Handler
@@ -39,6 +38,8 @@ from crdtsync.query.live import Live
 from crdtsync.query.request import Parameters, Request
 from crdtsync.query.results import Rows
 from crdtsync.rows import keys
+from crdtsync.settings.keywords import OpenSettings
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 if TYPE_CHECKING:
     from crdtsync.backup.content import Summary
@@ -84,12 +85,14 @@ class Node(TypedAccessors, BulkCalls):
         on_open: Callable[[Node], object] = lambda node: None,
         while_waiting: Callable[[Node], AbstractContextManager[object]] = nullcontext,
         progress: Callable[[SyncProgress], object] | None = None,
+        time_source: Clock = SYSTEM_CLOCK,
     ) -> None:
         """`on_open` is called with the node once its store is open, before it waits to join a cluster.
 
         The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, if there is one.
-        `progress` follows an edge node's first copy, as in `sync_now`.
+        `progress` follows an edge node's first copy, as in `sync_now`. `time_source` is the clock of its hub.
         """
+        self.time_source = time_source
         if config.name:
             keys.check_name(config.name, "A node name", keys.BUCKET_MAX)
         self.tls = load_tls(config, path)

@@ -13,9 +13,9 @@ from crdtsync.config import Config
 from crdtsync.errors import CertificateError, ConfigError
 from crdtsync.membership.workers import parent_of
 from crdtsync.node import role
-from crdtsync.portable import patched_by_gevent
 from crdtsync.storage.background import Background
 from crdtsync.storage.store import Store
+from crdtsync.support.portable import patched_by_gevent
 
 if TYPE_CHECKING:
     from crdtsync.security.files import TlsFiles

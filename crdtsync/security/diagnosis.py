@@ -17,7 +17,6 @@ import msgspec
 
 from crdtsync.config import split_address
 from crdtsync.errors import BadIdentity
-from crdtsync.http_proxy import HttpProxy, parse_proxy
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import identity_of
 from crdtsync.security.keypair import Material, describe_distrust, format_name, hosts_of
@@ -29,6 +28,7 @@ from crdtsync.security.selftest import (
     WRONG_PURPOSE,
     client_context,
 )
+from crdtsync.settings.http_proxy import HttpProxy, parse_proxy
 
 T = TypeVar("T")
 TIMEOUT = 2.0  # seconds allowed for a diagnosis

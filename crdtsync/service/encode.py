@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
-from crdtsync import bounds
 from crdtsync.datatypes import flag, gcounter, gset, lwwregister, mvregister, orset, pncounter, record
 from crdtsync.datatypes import map as map_type
 from crdtsync.datatypes.registry import TYPES
@@ -17,6 +16,7 @@ from crdtsync.kernels import row_dead, row_latest, row_payloads
 from crdtsync.rows import values
 from crdtsync.rows.packed import Row
 from crdtsync.service.values import from_payload, from_payload_packed, make_value
+from crdtsync.settings import bounds
 from crdtsync.transport.pb import data_pb2 as pb
 
 Encode = Callable[[Sequence[Row], int], pb.Value]

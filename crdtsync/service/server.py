@@ -17,7 +17,6 @@ import grpc.aio
 
 from crdtsync.config import ServeConfig, check_can_serve, make_serve_config, milliseconds
 from crdtsync.errors import Closed, InvariantViolated
-from crdtsync.keywords import ServeSettings
 from crdtsync.replication import peers as states
 from crdtsync.security.credentials import ServerCredentials
 from crdtsync.service.admin import Admin
@@ -29,6 +28,7 @@ from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.listener import Listener, bind
 from crdtsync.service.workers import Workers
 from crdtsync.service.wrong_port import WrongPort
+from crdtsync.settings.keywords import ServeSettings
 from crdtsync.transport.descriptors import connection_limit
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from crdtsync.threads import ThreadPool
+from crdtsync.support.threads import ThreadPool
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica

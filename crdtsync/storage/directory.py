@@ -10,8 +10,8 @@ import threading
 from pathlib import Path
 
 from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, StoreUnavailable, UnsupportedFormat
-from crdtsync.portable import sync_directory, sync_file, sync_name
 from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk
+from crdtsync.support.portable import sync_directory, sync_file, sync_name
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
 # Entries that a file system puts into the root of an empty volume: ext4; NetApp and others; ZFS; Snapper on btrfs.

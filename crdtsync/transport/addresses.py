@@ -7,7 +7,7 @@ from typing import Any
 
 from crdtsync.config import HOST_CHARACTERS, Config, check_address, milliseconds, split_address
 from crdtsync.errors import ConfigError, ListenFailed
-from crdtsync.http_proxy import parse_proxy
+from crdtsync.settings.http_proxy import parse_proxy
 from crdtsync.transport.descriptors import connection_limit
 
 CLIENT_PORT = "It is a client port."  # begins the error with which a client port answers a peer

@@ -28,7 +28,7 @@ from crdtsync.security.failed_handshakes import FailedHandshakes
 from crdtsync.security.files import DATES_HINT, TlsFiles
 from crdtsync.security.hello import host_name
 from crdtsync.security.identity import ANY_NODE, EDGE, NODE, server_name
-from crdtsync.threads import run_in_thread
+from crdtsync.support.threads import run_in_thread
 
 aio: Any = grpc.aio
 log = logging.getLogger("crdtsync.transport")

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 from crdtsync.errors import ConfigError, Forked
-from crdtsync.portable import patched_by_gevent
+from crdtsync.support.portable import patched_by_gevent
 
 log = logging.getLogger("crdtsync.transport")
 

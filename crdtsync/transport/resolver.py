@@ -7,7 +7,7 @@ import ipaddress
 import socket
 
 from crdtsync.config import split_address
-from crdtsync.threads import run_in_thread
+from crdtsync.support.threads import run_in_thread
 
 ADDRESSES_PER_NAME = 256
 

@@ -8,8 +8,8 @@ from starlette.datastructures import Headers
 from starlette.routing import Match
 from starlette.routing import Route as Matcher
 
-from crdtsync.asgi import App, Message, Receive, Send
 from crdtsync.errors import CrdtsyncError, Denied
+from crdtsync.listener.asgi import App, Message, Receive, Send
 from crdtsync.web import cors, sites
 from crdtsync.web.api import ROUTES
 from crdtsync.web.context import Context, no_hub

@@ -10,8 +10,8 @@ from urllib.parse import parse_qs, unquote
 import msgspec
 from starlette.requests import ClientDisconnect, Request
 
-from crdtsync import content_coding
 from crdtsync.errors import InvalidValue
+from crdtsync.listener import content_coding
 from crdtsync.rows import jsonform
 from crdtsync.web.failures import HttpError, bad_request
 from crdtsync.web.routing import PUBLIC, REQUIRED, Parameter, Route

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 from starlette.requests import Request
 
 from crdtsync.access import ANONYMOUS, Guard, Principal, Scope, guard_of
-from crdtsync.asgi import App
 from crdtsync.errors import Denied, NotOffered, Unavailable
+from crdtsync.listener.asgi import App
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
-from crdtsync.threads import ThreadPool
+from crdtsync.support.threads import ThreadPool
 from crdtsync.web.limits import UserLimits
 from crdtsync.web.logins import Logins, address_of, bearer_token
 from crdtsync.web.metrics.probes import Probes

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from starlette.datastructures import Headers
 from starlette.responses import Response
 
-from crdtsync.asgi import Message
+from crdtsync.listener.asgi import Message
 from crdtsync.web.sites import is_cross_origin
 
 METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"

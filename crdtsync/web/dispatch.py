@@ -13,8 +13,8 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from crdtsync.asgi import Message, Receive, Send
 from crdtsync.errors import CrdtsyncError, ServerBusy, TooManyRequests
+from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.web.arguments import arguments, read_body
 from crdtsync.web.context import Call, Context
 from crdtsync.web.failures import describe

@@ -10,9 +10,9 @@ from pathlib import Path
 from starlette.datastructures import Headers
 from starlette.responses import FileResponse, RedirectResponse, Response
 
-from crdtsync.asgi import Message
 from crdtsync.errors import ConfigError
-from crdtsync.threads import run_in_thread
+from crdtsync.listener.asgi import Message
+from crdtsync.support.threads import run_in_thread
 from crdtsync.web.failures import not_found
 
 CONSOLE = Path(__file__).parent / "console"

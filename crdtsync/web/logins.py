@@ -15,7 +15,7 @@ from typing import NamedTuple
 from starlette.requests import Request
 
 from crdtsync.access import ANONYMOUS, Guard, Principal, Unauthenticated
-from crdtsync.asgi import PEER_CERTIFICATE
+from crdtsync.listener.asgi import PEER_CERTIFICATE
 from crdtsync.security.identity import Identity, identity_of
 from crdtsync.web.sites import is_cross_origin
 

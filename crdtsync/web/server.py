@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.asgi import Listener, missing_package
 from crdtsync.config import Config, is_loopback, split_address
+from crdtsync.listener.asgi import Listener, missing_package
 from crdtsync.node.node import Node
 from crdtsync.web.addresses import check_http
 from crdtsync.web.settings import make_web_settings

@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from crdtsync.bounds import SOME
 from crdtsync.config import Config, check_names, is_loopback
 from crdtsync.errors import ConfigError
+from crdtsync.settings.bounds import SOME
 
 LISTS = ("http_origins", "login_audience", "login_roles")
 # As a browser sends it. Packaged applications have schemes of their own, such as capacitor://localhost.

@@ -7,8 +7,8 @@ import os
 import ssl
 from typing import Any
 
-from crdtsync.asgi import tls_context
 from crdtsync.errors import CertificateError
+from crdtsync.listener.asgi import tls_context
 
 log = logging.getLogger("crdtsync.http")
 

@@ -11,13 +11,13 @@ from unittest import mock
 import msgspec
 import pytest
 
-from crdtsync.bounds import INTEGER_MAX
 from crdtsync.config import ClusterSettings, Config, ConnectConfig, make_connect_config
 from crdtsync.daemon.settings.parse import checked, from_text
 from crdtsync.daemon.settings.service import ServiceSettings
 from crdtsync.daemon.settings.sources import Effective, effective, gather, line_of, problems
 from crdtsync.daemon.settings.table import settings
 from crdtsync.errors import ConfigError, InsecureAddress
+from crdtsync.settings.bounds import INTEGER_MAX
 from crdtsync.web.settings import WebSettings
 from tests.cli.running import Done, call, environment
 

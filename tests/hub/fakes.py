@@ -4,8 +4,8 @@ import dataclasses
 import threading
 import time
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Connector, Event, Page, Receipt, Result, Unavailable
+from crdtsync.hub.kit import jsontext
 
 SYSTEMS = {}
 

@@ -3,11 +3,11 @@
 import dataclasses
 import time
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.logs import cursors
-from crdtsync.hub.packed import PackedEvent
 from crdtsync.hub.runtime import merging
+from crdtsync.hub.store import codec, state
 from tests.system.integration import waiting
 
 

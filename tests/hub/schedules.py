@@ -12,11 +12,11 @@ from functools import cache
 
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
 
 # Every schedule has late, repeated and reordered webhooks, lost responses, and a shop that normalises text.
 HAZARDS = {

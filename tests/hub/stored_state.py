@@ -12,8 +12,8 @@ import time
 
 import crdtsync
 import crdtsync.hub
-from crdtsync.hub import state
 from crdtsync.hub.connector import Result
+from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system, until
 

@@ -10,20 +10,21 @@ from decimal import Decimal
 import pytest
 
 import crdtsync
-from crdtsync.hub import parse, state
+from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.logs import change_log, cursors
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.outbound.backlog import Backlog
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pii import is_sealed
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import is_settled, read_version
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
-from crdtsync.hub.worker import Worker
 from crdtsync.service.server import serve
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
@@ -216,11 +217,11 @@ def noise(size):
 def test_old_pages_are_removed_and_then_their_segment(steps, monkeypatch):
     hub, now = steps('changes = "1h"'), time.time()
     for key, age in (("A", 4000), ("B", 3000)):
-        monkeypatch.setattr(change_log.time, "time", lambda age=age: now - age)
+        monkeypatch.setattr(time, "time", lambda age=age: now - age)
         hub.change(key)
     assert hub.drain() == ["A", "B"]
     for later, kept in ((0, ["B"]), (1000, [])):
-        monkeypatch.setattr(change_log.time, "time", lambda later=later: now + later)
+        monkeypatch.setattr(time, "time", lambda later=later: now + later)
         hub.sweep()
         assert [change.key for change in logged(hub.pipeline)] == kept
     assert hub.pipeline.change_log.segments() == []

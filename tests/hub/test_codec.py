@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.hub import codec
+from crdtsync.hub.store import codec
 from tests import laws
 
 
@@ -160,7 +160,7 @@ def test_the_reference_stands_in_for_a_missing_extension(forced, expected):
     script = """if True:
         import os, sys, crdtsync
         os.environ["CRDTSYNC_KERNELS"], sys.modules["crdtsync.hub._native"] = sys.argv[1], None
-        from crdtsync.hub import codec
+        from crdtsync.hub.store import codec
         print(codec.pack is codec.reference_pack)
     """
     environment = {**os.environ, "CRDTSYNC_KERNELS": ""}

@@ -12,17 +12,19 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import crdtsync
-from crdtsync.hub import compiled, parse
+from crdtsync.hub import parse
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import compiled
+from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, packed, system
 
 ORIGIN = Origin("stream", 2000.0)
@@ -107,7 +109,7 @@ USUAL = st.builds(
 def test_the_express_shortcut(name, first, odd, last, packs):
     def effects(express):
         with crdtsync.open(None) as node, pytest.MonkeyPatch.context() as patch:
-            patch.setattr("crdtsync.hub.state.unique_id", lambda: "0" * 25)
+            patch.setattr(SYSTEM_CLOCK, "unique_id", lambda: "0" * 25)
             pipeline = Pipeline(node, hub_file(name))
             intake = Intake(pipeline, "a")
             assert intake._express

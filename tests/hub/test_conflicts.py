@@ -5,9 +5,9 @@ from decimal import Decimal
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.logs import queues
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 

@@ -11,10 +11,11 @@ import pytest
 import urllib3
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import parse, state
+from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Page, Receipt, Result
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.spec import Table
+from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, rows, until
 

@@ -1,11 +1,12 @@
 """Records on their way out: batches, retries, the circuit breaker, dead letters, tiers and rate limits."""
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.status import status as hub_status
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import Worker, backoff
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import Worker, backoff
+from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 
@@ -165,4 +166,4 @@ def test_a_paused_flow_keeps_its_backlog(hub, systems):
 def test_backoff_doubles_up_to_its_limit():
     spec = Flow("a", "item", "out", backoff=1, backoff_max=8)
     for failures, most in ((1, 1), (2, 2), (4, 8), (10_000, 8)):
-        assert most / 2 <= backoff(spec, failures) <= most
+        assert most / 2 <= backoff(spec, failures, SYSTEM_CLOCK.random) <= most

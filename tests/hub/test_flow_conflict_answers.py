@@ -7,12 +7,12 @@ from urllib.request import ProxyHandler, Request, build_opener
 import pytest
 
 import crdtsync
-from crdtsync.hub import state
-from crdtsync.hub.effects import Effect
+from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import Rejected, actions, views
 from crdtsync.hub.operations.partitions import partition_state
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.web.server import serve_http
 from tests.cli.running import call
 from tests.hub.helpers import until

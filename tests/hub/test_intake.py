@@ -7,10 +7,10 @@ from decimal import Decimal
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event
 from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import drop
+from crdtsync.hub.store import state
 from tests.hub.helpers import events, flow, ready, rows, settle, system, until
 
 

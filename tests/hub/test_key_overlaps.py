@@ -5,9 +5,10 @@ import pytest
 import crdtsync
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.layouts import Standing
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline, Standing
 from tests.hub.helpers import flow, system
 
 NEW = object()
@@ -40,7 +41,7 @@ def test_all_rows_end_under_their_keys_even_if_the_transaction_is_read_again(cas
     for killed_after in range(len(events) + 1):
         with crdtsync.open(None) as node:
             pipeline = Pipeline(node, parse("[entities.item]" + system("erp") + flow("erp", "in")))
-            pipeline.take_standing(Standing(format))
+            pipeline.layouts.take_standing(Standing(format))
             intake = Intake(pipeline, "erp")
             intake.apply(first, Origin("stream", 1e8))
             intake.apply(events[:killed_after], Origin("stream", 2e8))

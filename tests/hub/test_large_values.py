@@ -8,16 +8,17 @@ import pytest
 import urllib3
 
 import crdtsync
-from crdtsync.hub import codec, parse, state, whole_value
+from crdtsync.hub import parse, whole_value
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.operations import actions, letters, undo, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pieces import Pieces, Reference
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pieces import Pieces, Reference
 from crdtsync.hub.upkeep import pieces as upkeep
 from tests.hub.helpers import flow, packed, ready, rows, settle, system, until
 

@@ -12,17 +12,18 @@ from dataclasses import replace
 
 import pytest
 
-from crdtsync.hub import parse, state
+from crdtsync.hub import parse
 from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.core.layouts import Standing
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.logs import copies
-from crdtsync.hub.merge import publishing, service_edits
-from crdtsync.hub.outbound import two_way
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import concurrency, requests
+from crdtsync.hub.store import state
+from crdtsync.support.clock import SYSTEM_CLOCK
 from crdtsync.testing import Cluster
 from tests.hub.helpers import flow, ready, system, until
 from tests.hub.schedules import Clock
@@ -48,7 +49,7 @@ class Side:
         self.world, self.bucket = world, node.bucket(world.bucket)
         text = f"[hub]\nbucket = '{world.bucket}'\n[entities.item]" + "".join(map(system, SYSTEMS)) + FLOWS
         self.pipeline = Pipeline(node, parse(text))
-        self.pipeline.take_standing(Standing(world.format, alone=False, systems=frozenset(SYSTEMS)))
+        self.pipeline.layouts.take_standing(Standing(world.format, alone=False, systems=frozenset(SYSTEMS)))
         self.intakes = {name: Intake(self.pipeline, name) for name in SYSTEMS}
         self.writers = {name: TwoWay(self.pipeline, self.pipeline.routes[f"{name}.item"]) for name in DATABASES}
 
@@ -142,8 +143,7 @@ def pair():
 @pytest.fixture
 def clock(monkeypatch):
     clock = Clock()
-    for module in (two_way, publishing, service_edits, requests):
-        monkeypatch.setattr(module, "time", clock)
+    monkeypatch.setattr(SYSTEM_CLOCK, "time", clock.time)
     return clock
 
 
@@ -300,7 +300,7 @@ def test_copies_are_kept_for_as_long_as_a_silent_hub_may_have_overwritten_their_
 
 def test_copies_of_settled_rows_outlast_a_partition_in_which_both_sides_run(world):
     settled = world.old.copied()
-    world.old.pipeline.note_apart(True)
+    world.old.pipeline.layouts.note_apart(True)
     world.edit("b", y=1)
     world.old.read("b")
     upkeep = concurrency.Concurrency(world.old.pipeline)
@@ -310,7 +310,7 @@ def test_copies_of_settled_rows_outlast_a_partition_in_which_both_sides_run(worl
 
 
 def test_a_late_row_of_a_link_does_not_replace_a_newer_settled_link(world):
-    world.old.pipeline.take_standing(Standing(2, merging=False, alone=False, systems=frozenset("b")))
+    world.old.pipeline.layouts.take_standing(Standing(2, merging=False, alone=False, systems=frozenset("b")))
     world.edit("b", y=1)
     world.edit("b", y=2)
     world.old.read("b")
@@ -383,13 +383,13 @@ def play(cluster, clock, seed, format):
         steps(chance.choice([0, 20]), old, new)  # it goes on for a while, or
         if chance.random() < 0.3:  # without a quorum, both go on in the expanded form
             for side in (old, new):
-                side.pipeline.note_apart(True)
+                side.pipeline.layouts.note_apart(True)
             steps(30, old, new)
         steps(chance.randrange(30), new)
         steps(chance.choice([0, 0, 8]), old)  # it wakes from a freeze
         world.heal()
         for side in (old, new):
-            side.pipeline.note_apart(False)
+            side.pipeline.layouts.note_apart(False)
         old, new = chance.sample([old, new], 2)  # either goes on
     steps(chance.randrange(10), old)
     world.finish(old)
@@ -436,12 +436,12 @@ def test_hubs_settle_records_through_a_partition_unless_both_sides_can_run(
     cluster.partition(0)
     a.put("K", x=2)
     until(lambda: second.roles == ["a", "b"] and second.pipeline.merging and b.get("K", "x") == 2)
-    until(lambda: second.pipeline.is_apart != is_exclusive)
+    until(lambda: second.pipeline.layouts.is_apart != is_exclusive)
     b.put("K", y=3)
     b.put("L", y=3)
     until(lambda: a.get("K", "y") == 3 and a.get("L") and is_one_row(cluster[1], "L") == is_exclusive)
     cluster.heal()
-    until(lambda: (first.roles, second.roles) == (["a", "b"], []) and not first.pipeline.is_apart)
+    until(lambda: (first.roles, second.roles) == (["a", "b"], []) and not first.pipeline.layouts.is_apart)
     a.put("L", y=4)
     a.put("M", y=4)  # L may stay expanded: to a second writer, it can seem that both systems have created it
     until(lambda: b.get("L", "y") == b.get("M", "y") == 4 and is_one_row(cluster[1], "M"))

@@ -7,14 +7,15 @@ from decimal import Decimal
 import pytest
 
 import crdtsync
-from crdtsync.hub import parse, state
+from crdtsync.hub import parse
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import messages
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.letters import drop, replay
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, system, until
 
 FILE = (

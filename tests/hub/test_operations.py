@@ -9,7 +9,6 @@ from decimal import Decimal
 import pytest
 
 import crdtsync
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.sameness import same
@@ -18,7 +17,8 @@ from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import backfill_progress, status
 from crdtsync.hub.operations.why import why
-from crdtsync.hub.pii import Cipher
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
 from tests.hub import fakes
 from tests.system.integration.waiting import until
 

@@ -11,15 +11,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import crdtsync
-from crdtsync.hub import compiled, parse
+from crdtsync.hub import parse
 from crdtsync.hub.connector import Event, Page, Result, Write
-from crdtsync.hub.connector_faults import check_page, check_results
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.kit.connector_faults import check_page, check_results
+from crdtsync.hub.kit.packed import PackedEvent, PackedWrite
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.packed import PackedEvent, PackedWrite
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import compiled
 from tests.hub.helpers import flow, packed, system
 
 needs_compiled = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")

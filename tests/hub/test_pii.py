@@ -6,8 +6,8 @@ import logging
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.store import state
 from tests.hub.helpers import events, flow, ready, rows, settle, system, until
 
 EMAIL = "ada@example.org"

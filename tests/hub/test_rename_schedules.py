@@ -8,11 +8,12 @@ import random
 
 import pytest
 
-from crdtsync.hub import Unavailable, state
+from crdtsync.hub import Unavailable
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.connectors import postgres, sqlite
 from crdtsync.hub.inbound import intake
 from crdtsync.hub.outbound import moves
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, system
 from tests.hub.renaming import FIELDS, QUICK, Postgres, SQLite
 from tests.hub.servers.postgres import postgres_server  # noqa: F401

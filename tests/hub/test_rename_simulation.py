@@ -12,13 +12,14 @@ from typing import ClassVar
 import pytest
 
 import crdtsync
-from crdtsync.hub import Connector, Event, Result, Unavailable, parse, state
+from crdtsync.hub import Connector, Event, Result, Unavailable, parse
 from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.outbound import delivery, moves
 from crdtsync.hub.outbound.backlog import Backlog
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow
 from tests.hub.schedules import Clock
 

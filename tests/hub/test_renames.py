@@ -7,13 +7,14 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub import Event, Unavailable, state
+from crdtsync.hub import Event, Unavailable
 from crdtsync.hub.connectors import sqlite
+from crdtsync.hub.core.layouts import Standing
 from crdtsync.hub.operations import actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.outbound import moves
-from crdtsync.hub.pipeline import Standing
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 from tests.hub.renaming import FIELDS, Postgres, SQLite
 from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
@@ -186,9 +187,9 @@ def test_personal_data_does_not_look_edited_under_the_new_key(hub, systems):
 def test_a_hub_renames_only_if_it_runs_the_systems(hub, systems):
     systems["erp"].put("A", name="Lamp")
     running = ready(hub("[entities.item]" + ERP))
-    running.pipeline.take_standing(Standing(2, alone=False, systems=frozenset({"erp"})))
+    running.pipeline.layouts.take_standing(Standing(2, alone=False, systems=frozenset({"erp"})))
     assert running.pipeline.layouts["item"].renames
-    running.pipeline.take_standing(Standing(2, alone=False))
+    running.pipeline.layouts.take_standing(Standing(2, alone=False))
     assert not running.pipeline.layouts["item"].renames
 
 

@@ -3,14 +3,14 @@
 import pytest
 
 import crdtsync
-from crdtsync.hub.inbound import reporting
 from crdtsync.hub.links import snapshots
 from crdtsync.hub.links.edit import EXISTS, IGNORED, NEVER, Rules
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.links.snapshots import History, OwnWrite
-from crdtsync.hub.merge import merger, publishing, service_edits
-from crdtsync.hub.outbound import items, two_way
+from crdtsync.hub.merge import merger, service_edits
+from crdtsync.hub.outbound import items
+from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
 
 SEEDS = 200
@@ -22,8 +22,7 @@ CROWDED_SECONDS = (673, 947, 949, 1200)  # seeds in which a repeated creation me
 def schedules(monkeypatch):
     """`schedules(seeds, hazards)` makes them one by one, on one node and with a simulated clock."""
     clock = Clock()
-    for module in (reporting, merger, publishing, service_edits, two_way):
-        monkeypatch.setattr(module, "time", clock)
+    monkeypatch.setattr(SYSTEM_CLOCK, "time", clock.time)
     with crdtsync.open(None) as node:
         yield lambda seeds, hazards=None: (Schedule(node, clock, seed, hazards) for seed in seeds)
 

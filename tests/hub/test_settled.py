@@ -17,22 +17,23 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import crdtsync
-from crdtsync.hub import parse, state
+from crdtsync.hub import parse
 from crdtsync.hub.commit.followers import MapFollower
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.core.layouts import Standing
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.express import Express
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.merge import publishing
 from crdtsync.hub.outbound import settled as outbound
-from crdtsync.hub.outbound import two_way
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.records.settling import essentials
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
+from crdtsync.hub.store import state
 from crdtsync.node import consumers
+from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, packed, system
 from tests.hub.schedules import Clock
 
@@ -93,7 +94,7 @@ class Run:
         entity, flows = FILES[name]
         text = f"[entities.item]\n{entity}\n" + "".join(system(each) + flow(each, *flows[each]) for each in flows)
         self.pipeline = Pipeline(node, parse(text))
-        self.pipeline.take_standing(Standing(format))
+        self.pipeline.layouts.take_standing(Standing(format))
         self.intakes = {each: Intake(self.pipeline, each) for each in flows}
         routes = self.pipeline.routes.values()
         self.writers = {route.flow.system: TwoWay(self.pipeline, route) for route in routes if route.two_way}
@@ -106,7 +107,7 @@ class Run:
         for number in range(120):
             name, roll = self.random.choice(list(self.databases)), self.random.random()
             if number == 80 and "moves" in self.hazards:  # a second hub has joined
-                self.pipeline.take_standing(Standing(self.format, alone=False))
+                self.pipeline.layouts.take_standing(Standing(self.format, alone=False))
             if roll < 0.15:
                 self.edit(self.databases[name], self.random.choice(KEYS))
             elif roll < 0.18 and "api" in self.hazards:
@@ -179,7 +180,7 @@ class Run:
         work, found = Work(self.pipeline.state, self.pipeline.layouts), {}
         for record in work.records("item", list(KEYS)):
             merged = replace(record.merged, version=0, correlation="", last_settled=None)
-            links = [comparable(work.link(record, prefix)) for prefix in self.pipeline.links["item"]]
+            links = [comparable(work.link(record, prefix)) for prefix in self.pipeline.layouts.links["item"]]
             found[record.key] = (self.node.get(record.name), merged, links)
         changes = sorted(self.pipeline.change_log.changes("item"), key=lambda change: change.key)
         found["changes"] = [(one.key, one.kind, one.system, one.old, one.new) for one in changes]
@@ -194,8 +195,7 @@ class Run:
 def play(monkeypatch):
     def play(seed, name, format):
         clock = Clock()
-        for module in (two_way, publishing):
-            monkeypatch.setattr(module, "time", clock)
+        monkeypatch.setattr(SYSTEM_CLOCK, "time", clock.time)
         with crdtsync.open(None) as node:
             for observed in Run(node, clock, seed, name, format).steps():
                 for key in KEYS:  # the id of an open conflict is random

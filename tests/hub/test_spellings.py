@@ -2,9 +2,10 @@
 
 import pytest
 
-from crdtsync.hub import Result, state
+from crdtsync.hub import Result
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.operations.reconcile import Reconciler
-from crdtsync.hub.spelling import plain_form
+from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 from tests.hub.renaming import Postgres

@@ -4,11 +4,11 @@ import time
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.pages import Origin
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 ITEMS = (

@@ -12,11 +12,12 @@ import urllib3
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
-from crdtsync.hub import Event, Flow, Result, Write, codec, state
+from crdtsync.hub import Event, Flow, Result, Write
 from crdtsync.hub.connectors import messages, sqs
 from crdtsync.hub.connectors.httpclient import HttpClient
 from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import replay
+from crdtsync.hub.store import codec, state
 from crdtsync.hub.tracing import settings, tracer
 from tests.hub.helpers import flow, ready, rows, system, until
 from tests.hub.otlp import Collector, Server

@@ -5,21 +5,20 @@ import math
 import time
 import tracemalloc
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 
 import crdtsync
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.layouts import Standing
 from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.operations import NotFound, Rejected, actions, description, undo
 from crdtsync.hub.operations.history import history
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.pipeline import Standing
 from crdtsync.hub.runtime import requests
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep import retention
-from crdtsync.hub.worker import Worker
 from crdtsync.service.server import serve
 from crdtsync.testing import Cluster
 from tests.hub.helpers import flow, ready, settle, system, until
@@ -370,7 +369,7 @@ def test_a_part_that_a_crash_has_left_in_the_queue_counts_once(world):
         queued = undo.execute(w.store, plan, by="dana", wait=0)
     assert queued["status"] == "queued"
     ((_, request),) = w.store.logs.items(state.QUEUES + queues.MERGE)
-    w.running.pipeline.take_standing(Standing(state.FORMAT))
+    w.running.pipeline.layouts.take_standing(Standing(state.FORMAT))
     for _ in range(2):
         requests.carry_out(w.running.pipeline, request)
     done = undo.status(w.store, queued["id"])
@@ -398,8 +397,8 @@ def test_an_undo_beyond_the_logs_retention_is_refused_and_says_how_far_it_reache
     outcome = w.undo(system="erp", since=cutoff)
     assert w.everywhere("K", "price") == 4
     next_month = time.time() + 30 * 86400
-    monkeypatch.setattr(retention, "time", SimpleNamespace(time=lambda: next_month, monotonic=time.monotonic))
-    retention.Retainer(w.running.pipeline)._undos(Worker(w.running.pipeline, "retention", print))
+    monkeypatch.setattr(time, "time", lambda: next_month)
+    list(retention.Retainer(w.running.pipeline)._undos(Worker(w.running.pipeline, "retention", print)))
     assert undo_log.request(w.store, outcome["id"]) is None and not undo_log.outcome(w.store, outcome["id"]).parts
 
 

@@ -10,7 +10,6 @@ from contextlib import suppress
 import pytest
 
 import crdtsync
-from crdtsync.hub import codec, state
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations import actions
@@ -18,6 +17,7 @@ from crdtsync.hub.operations.status import status
 from crdtsync.hub.records.settled import Creation, Settled
 from crdtsync.hub.records.stored import is_settled, read_version
 from crdtsync.hub.runtime import upgrade
+from crdtsync.hub.store import codec, state
 from tests.hub.helpers import flow, ready, settle, system, until
 from tests.hub.stored_state import FILE
 from tests.hub.test_format import GOLDEN

@@ -7,11 +7,11 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.connectors.standard_webhooks import Verifier
 from crdtsync.hub.operations import views
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
-from crdtsync.hub.worker import Worker
 from tests.hub.test_operations import KEY
 from tests.hub.test_sync import TWO_WAY
 from tests.system.integration.waiting import until
@@ -28,8 +28,7 @@ def sweep(pipeline, days_later, monkeypatch):
     now, worker = time.time(), Worker(pipeline, "retention", lambda _: None)
     with monkeypatch.context() as patch:
         patch.setattr(time, "time", lambda: now + days_later * DAY)
-        patch.setattr(worker, "sleep", lambda seconds: None)
-        Retainer(pipeline).run(worker)
+        list(Retainer(pipeline).run(worker))
 
 
 def test_logs_expire_and_open_conflicts_stay(hub, systems, monkeypatch):
@@ -124,7 +123,7 @@ def test_conflicts_escalate_by_level_and_at_the_deadline(hub, systems, receiver)
     running = hub(text)
     until(lambda: "customer:7" in running.node and running.workers()["stream/forms"]["succeeded"], 10)
     systems["forms"].put("7", email="lovelace@example.org")
-    until(lambda: len(receiver.accepted) == 2 and "Level 1" in running.workers()["upkeep"]["error"], 10)
+    until(lambda: len(receiver.accepted) == 2 and "Level 1" in running.workers()["escalation"]["error"], 10)
     assert next(views.conflict_log(running.pipeline.state))["level"] == 2
     running.stop()
     receiver.down.clear()

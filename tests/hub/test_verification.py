@@ -7,7 +7,7 @@ from datetime import UTC, date, datetime
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable, state
+from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable
 from crdtsync.hub.inbound import gaps
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.metrics import Recorder
@@ -16,6 +16,7 @@ from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.store import state
 from crdtsync.hub.verification import budget, passes, verifier
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system, until

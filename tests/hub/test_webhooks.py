@@ -14,10 +14,11 @@ import zstandard
 
 import crdtsync
 from crdtsync.errors import ListenFailed
-from crdtsync.hub import parse, state
+from crdtsync.hub import parse
 from crdtsync.hub.connectors.standard_webhooks import sign
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound import inbox, webhooks
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.connectors.messaging import flow as http_flow
 from tests.hub.connectors.messaging import hub_file
@@ -120,13 +121,11 @@ def test_requests_that_arrive_together_share_a_row(pipeline):
 def test_the_inbox_waits_a_bounded_time_while_the_receiver_is_busy(pipeline, monkeypatch, shares, probes):
     slept = []
 
-    def sleep(seconds):
-        pipeline.receiving_cpu += seconds * shares[len(slept)]
+    worker = SimpleNamespace(stopping=False)
+    monkeypatch.setattr(pipeline, "clock", SimpleNamespace(monotonic=lambda: sum(slept)))
+    for seconds in inbox.yield_to_receiver(pipeline, worker, 4.5 * inbox.BURST_PROBE):
+        pipeline.backpressure.receiving_cpu += seconds * shares[len(slept)]
         slept.append(seconds)
-
-    monkeypatch.setattr(inbox, "time", SimpleNamespace(monotonic=lambda: sum(slept)))
-    worker = SimpleNamespace(sleep=sleep, stopping=False)
-    inbox.yield_to_receiver(pipeline, worker, 4.5 * inbox.BURST_PROBE)
     assert len(slept) == probes
 
 

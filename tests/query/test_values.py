@@ -12,7 +12,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import QueryError
-from crdtsync.hub import pii
+from crdtsync.hub.store import pii
 from crdtsync.query import decimals
 from tests.query.conftest import column
 

@@ -7,12 +7,13 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from crdtsync.hub.pii import Cipher
+from crdtsync.hub.units import Seconds
+
 import crdtsync
 from crdtsync import hub
 from crdtsync.hub.connectors import BUILT_IN
 from crdtsync.hub.operations import description
-from crdtsync.hub.pii import Cipher
-from crdtsync.hub.units import Seconds
 from crdtsync.web import serve_http
 
 MODULES = ("", ".config", ".connector", ".connectors", ".operations", ".pii", ".spec", ".state", ".units")

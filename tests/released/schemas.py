@@ -7,9 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import msgspec
-from msgspec import inspect as types
-
 from crdtsync.hub.units import Seconds
+from msgspec import inspect as types
 
 NUMBERS = [-1, 0, 0.5, 1, 10, 100, 1000, 10_000, 100_000, 1_000_000_000]
 TEXTS = ["", "text", "30", "250ms", "1.5 s", "5m", "2h", "7d"]

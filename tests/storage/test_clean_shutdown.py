@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync import portable
 from crdtsync.errors import ConfigError, RowDamaged, StoreDamaged
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, prefix
+from crdtsync.support import portable
 from tests.storage.helpers import add, config, open_store, state_of
 from tests.storage.test_check import RAW, edit
 

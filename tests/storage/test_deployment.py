@@ -15,12 +15,12 @@ import lmdb
 import pytest
 
 import crdtsync
-from crdtsync import portable
 from crdtsync.backup import restore
 from crdtsync.errors import DiskFull, ForeignDirectory, StoreDamaged, StoreUnavailable
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.table import lmdb_kv
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, open_disk
+from crdtsync.support import portable
 
 
 def count(path: Path, **settings: Any) -> int:

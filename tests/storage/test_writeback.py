@@ -11,11 +11,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from crdtsync import portable
 from crdtsync.storage.table.encoding import ROWS
 from crdtsync.storage.table.kv import Changes
 from crdtsync.storage.table.lmdb_kv import WRITEBACK_FROM, LmdbMap
 from crdtsync.storage.table.writeback import early_writeback
+from crdtsync.support import portable
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has sync_file_range")

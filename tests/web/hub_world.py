@@ -8,7 +8,7 @@ import crdtsync.hub
 from crdtsync.access import guard_of
 from crdtsync.hub.connector import Result
 from crdtsync.hub.operations import description, views
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 from tests.hub import fakes
 from tests.hub.test_operations import FILE
 from tests.system.integration import waiting

@@ -16,8 +16,9 @@ from unittest import mock
 import pytest
 
 import crdtsync
-from crdtsync import Node, asgi
+from crdtsync import Node
 from crdtsync.errors import ConfigError, DiskFull, InsecureAddress, ListenFailed, Misuse
+from crdtsync.listener import asgi
 from crdtsync.storage.wal.mmap_disk import PlainDisk
 from crdtsync.web.metrics import MetricsServer, probes
 from tests.system.integration.waiting import until

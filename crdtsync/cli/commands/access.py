@@ -252,7 +252,7 @@ def token() -> None:
 @operator_options
 def create_token(remote: Remote, name: str, expires: str | None) -> None:
     """Print a new token for a user. The cluster stores only its hash, so it cannot be shown again."""
-    from crdtsync.hub.units import Seconds
+    from crdtsync.hub.kit.units import Seconds
 
     try:
         lifetime = 0 if expires is None else Seconds.parse(expires)

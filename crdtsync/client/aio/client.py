@@ -30,12 +30,12 @@ from crdtsync.handles import Item
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo, ConsumerOptions
 from crdtsync.handles.progress import SyncProgress
-from crdtsync.keywords import ConnectSettings
 from crdtsync.query.live import AsyncLive
 from crdtsync.query.request import Parameters
 from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
+from crdtsync.settings.keywords import ConnectSettings
 
 
 def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Connecting:

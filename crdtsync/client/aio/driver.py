@@ -20,7 +20,7 @@ from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
 from crdtsync.errors import Closed, CrdtsyncError
-from crdtsync.threads import run_in_thread
+from crdtsync.support.threads import run_in_thread
 from crdtsync.transport.loop import shared_loop
 
 T = TypeVar("T")

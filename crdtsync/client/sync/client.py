@@ -23,11 +23,11 @@ from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo, ConsumerOptions
 from crdtsync.handles.maps import H
 from crdtsync.handles.progress import SyncProgress
-from crdtsync.keywords import ConnectSettings
 from crdtsync.query.live import Live
 from crdtsync.query.request import Parameters
 from crdtsync.query.results import Rows
 from crdtsync.rows import keys
+from crdtsync.settings.keywords import ConnectSettings
 
 
 def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Client:

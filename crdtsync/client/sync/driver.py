@@ -21,7 +21,7 @@ from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.cygrpc_stream import CygrpcStream, begin
 from crdtsync.client.sync.sticky_stream import METADATA, StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
-from crdtsync.portable import patched_by_gevent
+from crdtsync.support.portable import patched_by_gevent
 
 T = TypeVar("T")
 

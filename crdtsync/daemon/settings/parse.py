@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 
 from crdtsync.daemon.settings.table import Setting
-from crdtsync.durations import EXPECTED, parse_duration
 from crdtsync.errors import ConfigError
+from crdtsync.settings.durations import EXPECTED, parse_duration
 
 SIZES = {"B": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30, "TIB": 2**40, "KB": 10**3, "MB": 10**6, "GB": 10**9}
 SIZES["TB"] = 10**12

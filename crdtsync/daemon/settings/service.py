@@ -6,9 +6,9 @@ import re
 
 import msgspec
 
-from crdtsync.bounds import INTEGER_MAX
 from crdtsync.config import SECONDS_MAX, Config, check_address, check_can_serve, is_socket
 from crdtsync.errors import ConfigError
+from crdtsync.settings.bounds import INTEGER_MAX
 from crdtsync.web.addresses import check_http, check_metrics
 
 LISTEN = "127.0.0.1:7400"  # default address for peers

@@ -11,10 +11,10 @@ from typing import TypeVar
 
 import msgspec
 
-from crdtsync import portable
 from crdtsync.errors import FileInUse, InvalidValue
 from crdtsync.files.table import Mark
 from crdtsync.storage.util.atomic_file import check_folder
+from crdtsync.support import portable
 
 P = TypeVar("P", bound=msgspec.Struct)
 

@@ -8,11 +8,11 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, BinaryIO, cast
 
-from crdtsync import portable
 from crdtsync.client.objects import Object, format_cursor, pages, parse_cursor
 from crdtsync.files.dump.checkpoint import ExportPosition
 from crdtsync.files.dump.contents import Contents
 from crdtsync.files.dump.formats import COLUMNS, DELIMITERS, to_csv, to_ndjson
+from crdtsync.support import portable
 
 if TYPE_CHECKING:
     from crdtsync.client.sync.bucket import RemoteBucket

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 from crdtsync import errors
 from crdtsync.hub.commit.followers import FlowFollower, MapFollower
 from crdtsync.hub.commit.rows import PackedRows, Part, parts_of
-from crdtsync.hub.json_null import JsonNull, as_none
+from crdtsync.hub.kit.json_null import JsonNull, as_none
+from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.logs.boundaries import Boundaries
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.copies import Copies
 from crdtsync.hub.merge.ledgers import add_entries
-from crdtsync.hub.pieces import ids_in
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.state import State
-from crdtsync.hub.terms import require_current_term
+from crdtsync.hub.store.pieces import ids_in
+from crdtsync.hub.store.state import State
 
 if TYPE_CHECKING:
     from crdtsync import Consumer, Map

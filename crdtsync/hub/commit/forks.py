@@ -20,7 +20,7 @@ from crdtsync.hub.merge.reunion import reunite
 from crdtsync.hub.records import rivals
 from crdtsync.hub.records.rivals import Rivals
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -7,13 +7,13 @@ from typing import Any
 
 from msgspec import Struct
 
-from crdtsync.hub import codec, pieces, state
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.copies import Copy
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX
 from crdtsync.hub.records.settling import settle
 from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.store import codec, pieces, state
 
 PackedRows = dict[str, bytes | None]  # by key; None deletes a row
 NO_LINK = Link()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connectors import BUILT_IN
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.logs import change_starts
 from crdtsync.hub.spec import Flow, HubConfig
 

@@ -10,18 +10,18 @@ from typing import Any
 
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
-from crdtsync.hub import expressions
 from crdtsync.hub.config import changes, derived, orders, partitions, stock
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.leases.settings import mistakes as lease_mistakes
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.mapping.validation import load_schema, threshold
-from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
-from crdtsync.hub.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
 from crdtsync.hub.tracing.settings import destination
 
 Keys = tuple[str | int, ...]
@@ -56,6 +56,7 @@ class StoredNotes(Notes):
 def connector_with_state(config: HubConfig, system: str, store: State) -> Connector:
     """Like `new_connector`, for reading and writing records."""
     connector = new_connector(config, system)
+    connector.clock = store.clock
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
     connector.replicated_until = partial(heartbeats.replicated_until, store, connector.system)
     connector.stored_notes = StoredNotes(store, system)

@@ -7,8 +7,8 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from crdtsync.errors import QueryError
-from crdtsync.hub import state
 from crdtsync.hub.spec import QUERY, Entity, Field, HubConfig
+from crdtsync.hub.store import state
 
 if TYPE_CHECKING:
     from crdtsync.query.views.definition import Definition

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from crdtsync.hub import expressions
 from crdtsync.hub.config.ids import is_database
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow, HubConfig
 
 

@@ -25,8 +25,8 @@ from crdtsync.hub.config.shops import with_defaults
 from crdtsync.hub.config.toml_lines import key_lines, string_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import LATER_KEYS, Entity, Field, Flow, HubConfig, Settings, System, Table
-from crdtsync.hub.units import Seconds
 
 T = TypeVar("T", bound=Table)
 Keys = tuple[str | int, ...]

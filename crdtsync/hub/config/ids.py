@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 
 Findings = Iterator[tuple[tuple[str | int, ...], str]]

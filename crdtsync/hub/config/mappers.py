@@ -12,7 +12,7 @@ from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.people import People
 from crdtsync.hub.mapping.shop_ids import ActionMapper, CustomerMapper, OrderMapper
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 
 def mapper_for(config: HubConfig, flow: Flow, fields: Mapping[str, Fields], store: State | None) -> Mapper:

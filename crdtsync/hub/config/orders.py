@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from crdtsync.hub import expressions
 from crdtsync.hub.config import documents, shops
 from crdtsync.hub.config.ids import Findings, column_of, field_names, holds_rows, is_local, match_fields
 from crdtsync.hub.config.shops import ACTIONS, ORDER_ID
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow, HubConfig
 
 Mistakes = Iterator[tuple[str, str]]  # (key of the flow, message)

@@ -6,17 +6,18 @@ from dataclasses import dataclass
 
 import msgspec
 
-from crdtsync.hub import state
 from crdtsync.hub.config.mappers import further_shape, keeps_keys, mapper_for
 from crdtsync.hub.config.stock import stock_flows
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_DELETES, Rules
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.offers import Offer, offers_of
-from crdtsync.hub.pii import Cipher
-from crdtsync.hub.shares import Share
 from crdtsync.hub.spec import Flow, HubConfig, Table, location_field
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 
 @dataclass
@@ -35,6 +36,7 @@ class Route:
     # By field, the levels that the system changes by itself and does not count.  The hub keeps an account of each.
     offers: dict[str, Offer]
     counted_by_rows: frozenset[str]  # the entity's ledgers for which some flow has `movements.count`
+    clock: Clock
     share: Share | None = None  # in a partition, the records that it has
 
 
@@ -70,6 +72,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             and connector.renames_in_place(writer),
             offers=_offers(config, flow, fields[flow.entity]),
             counted_by_rows=_counted_by_rows(config, flow.entity),
+            clock=store.clock if store else SYSTEM_CLOCK,
             share=flow.own_keys,
         )
     return routes

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.offers import ruled_fields
 from crdtsync.hub.spec import Field, Flow, HubConfig, Movements, location_field
 

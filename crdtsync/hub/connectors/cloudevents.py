@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote, unquote
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import change_messages
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 
 STRUCTURED = "application/cloudevents+json"

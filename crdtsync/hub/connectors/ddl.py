@@ -9,8 +9,8 @@ from dataclasses import replace
 from hashlib import sha256
 from typing import ClassVar
 
-from crdtsync.hub.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 
 NAME_STEM_BYTES = 48  # with a digest, it fits the 63 bytes of a name in PostgreSQL
 NUMBER = re.compile(r"'?(-?\d{1,15}(?:\.\d{1,15})?)'?")

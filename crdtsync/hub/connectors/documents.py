@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import Any
 from urllib.parse import unquote
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 
 PAGE_BYTES = 8 << 20

@@ -9,8 +9,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from crdtsync.hub.connectors.sql import literal
+from crdtsync.hub.kit.terms import Term, TermOver
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.terms import Term, TermOver
 
 TABLE = "crdtsync_fences"
 WAIT_SECONDS = 0.02  # between looks at whether the sessions of earlier terms have ended

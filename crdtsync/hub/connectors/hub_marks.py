@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.identities import Mark
+from crdtsync.hub.kit.identities import Mark
 from crdtsync.hub.spec import Flow
 
 TABLE = "crdtsync_hubs"

@@ -28,9 +28,9 @@ from decimal import Decimal
 from typing import Any, Literal
 from urllib.parse import unquote
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Problem, Write
 from crdtsync.hub.connectors import change_messages, cloudevents
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tracing import context
 

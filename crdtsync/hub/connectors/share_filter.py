@@ -1,4 +1,4 @@
-"""The SQL condition with which a partition lists only its own rows.  `crdtsync.hub.shares` has the formula.
+"""The SQL condition with which a partition lists only its own rows.  `crdtsync.hub.kit.shares` has the formula.
 
 The condition leaves a row out only if it is certain that the row is another partition's.  A row with an irregular or
 unreadable key goes to every partition, and the hub sorts it out, as it does if there is no condition at all.
@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from crdtsync.hub import expressions, shares
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.kit import expressions, shares
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import KEY_BYTES_MAX
+from crdtsync.hub.store.state import KEY_BYTES_MAX
 
 ALL_ROWS = "1 = 1"  # in SQLite, TRUE can be the name of a column
 NUMBER = f"^[{shares.PUNCTUATION}]*[0-9][{shares.PUNCTUATION}0-9]*$"  # digits, once the punctuation is gone

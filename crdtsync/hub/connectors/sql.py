@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import Problem, Unavailable, Write
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 
 KEY_TAKEN = "The table {table} has another row with that key. Delete that row, or give it another key."

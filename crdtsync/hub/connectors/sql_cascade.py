@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
 
-from crdtsync.hub import codec
 from crdtsync.hub.connectors.sql_dialect import KEYS_AT_ONCE, Address, ForeignKey, Row, SqlRows, Table, Unreadable
+from crdtsync.hub.store import codec
 
 PAGE_ROWS, PAGE_BYTES = 500, 256 << 10
 # `place` is the table's, and `owner` the deletion's that has reached the row first.  `referring` lists the columns of

@@ -12,11 +12,11 @@ from contextlib import closing
 from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Result
 from crdtsync.hub.connectors.sql_cascade import Cascade
 from crdtsync.hub.connectors.sql_dialect import KEYS_AT_ONCE, Address, Refused, Row, SqlRows, Table, Unreadable
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import codec
 
 INSERT_CHARACTERS = 200_000  # of the rows in one statement
 

@@ -19,8 +19,8 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql_cascade import Cascade, Reached, acting_keys
 from crdtsync.hub.connectors.sql_dialect import Row, SqlRows, Table, Unreadable
 from crdtsync.hub.connectors.sql_put_back import Content, PutBack
+from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 
 class SqlConnector(Connector):

@@ -21,8 +21,8 @@ from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Connector, Event, Page
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, Table
-from crdtsync.hub.units import Seconds
 
 BATCH_MAX = 10
 BATCH_BYTES_MAX = 256 << 10  # a larger message is sent alone

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.table_modes import Options
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 
 

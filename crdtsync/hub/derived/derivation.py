@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import itertools
 import logging
-import time
 from collections.abc import Callable
 
 from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.derived import records
 from crdtsync.hub.derived.partitioned import PartitionedSources
 from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, Records, Source
 from crdtsync.hub.gate.policy import CHANGED_QUERY
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.query.views.view import Step, View
 
 log = logging.getLogger("crdtsync.hub")
@@ -63,7 +62,7 @@ class Derivation:
         partitioned = self.partitioned
         if partitioned is not None and partitioned.rest_seconds() and self._is_at_cut and self.view.has_due():
             return True  # it goes on from the last cut
-        self.read_at = time.monotonic()
+        self.read_at = self.pipeline.clock.monotonic()
         while not self._is_stopping():
             for source in self.sources:
                 if keys := source.changed_keys(RECORDS_AT_ONCE):

@@ -1,49 +1,53 @@
-"""The thread that keeps one derived entity current, and says in the status when it is not."""
+"""The job that keeps one derived entity current, and says in the status when it is not."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from crdtsync.errors import QueryError
-from crdtsync.hub import state
 from crdtsync.hub.config.derived import fingerprint
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.derived.derivation import Derivation
 from crdtsync.hub.derived.feeds import PartitionUnavailable
 from crdtsync.hub.derived.sources import LogLost
 from crdtsync.hub.derived.verification import Verification
 from crdtsync.hub.derived.waiting import wait_for_sources
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.feeds import Changes
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.verification.budget import Budget
 
 BEHIND_SECONDS = 5  # with work left all the time, after which the status says so
 LINGER = 0.005  # s for which changes gather after the thread has been idle
 POLL = 0.1  # s between two looks at the partitions
 
 
-def derive(pipeline: Pipeline, exchange: Exchange | None, entity: str, worker: Worker) -> None:
+def derive(pipeline: Pipeline, exchange: Exchange | None, entity: str, budget: Budget, worker: Worker) -> Steps[None]:
     """The job of a `Worker`.  It returns if it has to start again.  A file with partitions has an `exchange`."""
     with suppress(LogLost):
-        Deriver(pipeline, exchange, entity, worker).run()
+        yield from Deriver(pipeline, exchange, entity, budget, worker).run()
 
 
 class Deriver:
-    def __init__(self, pipeline: Pipeline, exchange: Exchange | None, entity: str, worker: Worker) -> None:
+    def __init__(
+        self, pipeline: Pipeline, exchange: Exchange | None, entity: str, budget: Budget, worker: Worker
+    ) -> None:
         self._pipeline, self._exchange, self._entity, self._worker = pipeline, exchange, entity, worker
-        self._verification = Verification(pipeline.state, pipeline.config.entities[entity], pipeline.budget)
+        self._verification = Verification(pipeline.state, pipeline.config.entities[entity], budget)
         self._current_at = 0.0  # when it last had nothing to do
         self._is_whole = True  # no source is in the middle of a transaction
         self._doubts: list[str] = []  # about the records, for the status
         self._awaited = ""  # the partition that cannot be followed, and why
 
-    def run(self) -> None:
-        pipeline, worker = self._pipeline, self._worker
-        wait_for_sources(pipeline, self._entity, worker)
+    def run(self) -> Steps[None]:
+        pipeline, worker, appended = self._pipeline, self._worker, Signal()
+        yield from wait_for_sources(pipeline, self._entity, worker)
         with (
             closing(Derivation(pipeline, self._exchange, self._entity, self._report)) as derivation,
-            pipeline.state.bucket.watch(state.SEGMENTS, values=False) as appends,
+            closing(Changes(pipeline.state, state.SEGMENTS, appended)) as appends,
         ):
             self._report()
             self._load(derivation)
@@ -52,12 +56,15 @@ class Deriver:
             self._accept_query(derivation)
             while not worker.stopping:
                 with self._following():
+                    appended.clear()
+                    appends.take()
                     if self._turn(derivation):
-                        continue
-                    if derivation.partitioned is not None:  # their changes wake nobody here
-                        worker.sleep(max(derivation.partitioned.rest_seconds(), POLL))
-                    elif appends.next(timeout=WAKE) is not None:
-                        worker.sleep(LINGER)
+                        yield 0
+                    elif derivation.partitioned is not None:  # their changes wake nobody here
+                        yield max(derivation.partitioned.rest_seconds(), POLL)
+                    else:
+                        yield Wait(appended, WAKE)
+                        yield LINGER
 
     def _load(self, derivation: Derivation) -> None:
         derivation.load()
@@ -107,7 +114,8 @@ class Deriver:
             if not is_busy:
                 if derivation.has_new_query:
                     self._store_query(derivation)
-                self._current_at = self._pipeline.derived_until[self._entity] = derivation.read_at
+                self._current_at = derivation.read_at
+                self._pipeline.progress.derived.advance(self._entity, self._current_at)
                 is_busy = self._verification.advance(derivation)
         self._doubts = [f"{self._entity} may be wrong. {text}" for text in derivation.unknown_fields()]
         self._doubts += derivation.uncomputed()
@@ -117,7 +125,11 @@ class Deriver:
 
     def _report(self) -> bool:
         """Bring the status up to date.  Returns whether to stop."""
-        entity, seconds, warnings = self._entity, time.monotonic() - self._current_at, list(self._doubts)
+        entity, seconds, warnings = (
+            self._entity,
+            self._pipeline.clock.monotonic() - self._current_at,
+            list(self._doubts),
+        )
         cause = "" if self._is_whole else " It waits for the end of a transaction in a source."
         if self._awaited:
             warnings.append(f"{entity} is not kept current, since it waits for {self._awaited}")

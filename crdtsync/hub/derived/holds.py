@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import threading
-import time
 from contextlib import ExitStack, closing, suppress
 
 from crdtsync import errors
-from crdtsync.hub import codec, state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.derived.feeds import PartitionUnavailable
 from crdtsync.hub.partitions.cuts import STILL_SECONDS, Cuts
 from crdtsync.hub.partitions.exchange import reachable_holders
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 HOLD_SECONDS = 5.0  # after which a stream goes on, since the node that holds it may have died
 
@@ -21,7 +21,7 @@ def _call_name(pipeline: Pipeline, system: str) -> str:
     return f"hub/{pipeline.state.name}/hold/{system}"
 
 
-def grant_holds(pipeline: Pipeline, cuts: Cuts, system: str, worker: Worker) -> None:
+def grant_holds(pipeline: Pipeline, cuts: Cuts, system: str, worker: Worker) -> Steps[None]:
     """The job of a `Worker`, on the node that reads the system."""
     with (
         closing(_Holds(cuts, system, worker)) as holds,
@@ -29,8 +29,8 @@ def grant_holds(pipeline: Pipeline, cuts: Cuts, system: str, worker: Worker) -> 
     ):
         worker.succeeded()
         while not worker.stopping:
-            worker.sleep(WAKE)
-            holds.end_those_before(time.monotonic() - HOLD_SECONDS)
+            yield WAKE
+            holds.end_those_before(pipeline.clock.monotonic() - HOLD_SECONDS)
 
 
 class _Holds:
@@ -50,8 +50,10 @@ class _Holds:
             with self._lock:
                 if self._worker.stopping:
                     return None
-                self._granted[id] = time.monotonic(), stack.pop_all()
-        return time.time() - self._cuts.resumed_at.get(self._system, 0.0)  # an age, since the nodes' clocks differ
+                self._granted[id] = self._worker.clock.monotonic(), stack.pop_all()
+        return self._worker.clock.time() - self._cuts.resumed_at.get(
+            self._system, 0.0
+        )  # an age, since the nodes' clocks differ
 
     def _end(self, id: str) -> bool:
         with self._lock:
@@ -80,7 +82,7 @@ class Hold:
 
         Raises PartitionUnavailable.
         """
-        self._reader, self._id = self._reader or self._find_reader(), state.unique_id()
+        self._reader, self._id = self._reader or self._find_reader(), self._pipeline.clock.unique_id()
         try:
             return self._call("begin")
         except errors.Closed:
@@ -101,7 +103,7 @@ class Hold:
         return answer
 
     def _find_reader(self) -> str:
-        if self.system in self._pipeline.standing.systems:
+        if self.system in self._pipeline.layouts.standing.systems:
             return self._node.name
         store = self._pipeline.state
         beats = dict(store.rows.items(state.HEARTBEATS))

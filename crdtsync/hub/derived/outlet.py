@@ -7,21 +7,21 @@ can go on from there.  An outlet answers only once it has all that an earlier ru
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, LogLost, Position, Records, Source
 from crdtsync.hub.derived.waiting import Condition, completeness
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 
 class Question(NamedTuple):
@@ -42,20 +42,20 @@ class Answer(NamedTuple):
     listed: Records  # in the order of their keys; empty after the last page
 
 
-def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) -> None:
+def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) -> Steps[None]:
     """The job of a `Worker`, on the node that merges the partition."""
-    config, started, outlet = pipeline.config, time.time(), Outlet(pipeline, worker)
+    config, started, outlet = pipeline.config, pipeline.clock.time(), Outlet(pipeline, worker)
     assert config.file is not None and config.partition is not None
     sources = [name for name in partitioned_sources(config.file, derived) if name in config.entities]
     with exchange.serving_outlet(config.partition, derived, outlet):
         for awaited, is_done in (each for source in sources for each in _recovery(pipeline, source, started)):
             outlet.awaited = awaited
             while not (worker.stopping or is_done()):
-                worker.sleep(WAKE / 4)
+                yield WAKE / 4
         outlet.awaited = ""
         worker.succeeded()
         while not worker.stopping:
-            worker.sleep(WAKE)
+            yield WAKE
 
 
 def _recovery(pipeline: Pipeline, entity: str, started: float) -> Iterator[Condition]:
@@ -71,7 +71,7 @@ def _readers(pipeline: Pipeline, entity: str) -> list[Flow]:
 
 
 def _stream(pipeline: Pipeline, flow: Flow, moment: float) -> Condition:
-    return f"the latest changes of {flow.system}", lambda: pipeline.parcels_until.get(flow.system, 0) >= moment
+    return f"the latest changes of {flow.system}", lambda: pipeline.progress.parcels.has_reached(flow.system, moment)
 
 
 def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
@@ -108,6 +108,8 @@ class Outlet:
         if asked.entity not in self._pipeline.config.entities:
             raise Unavailable("Its node has another hub file.")
         for flow in _readers(self._pipeline, asked.entity):
-            awaited, is_done = _stream(self._pipeline, flow, time.time() - asked.ages.get(flow.system, math.inf))
+            awaited, is_done = _stream(
+                self._pipeline, flow, self._pipeline.clock.time() - asked.ages.get(flow.system, math.inf)
+            )
             if not is_done():
                 raise Unavailable(f"It waits for {awaited}.")

@@ -6,17 +6,16 @@ lacks the row that has replaced it.  So the last changes are read while the stre
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
 from crdtsync.hub.config.derived import held_systems
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.derived.feeds import Feed, PartitionUnavailable
 from crdtsync.hub.derived.holds import HOLD_SECONDS, Hold
 from crdtsync.hub.derived.outlet import Answer
 from crdtsync.hub.derived.sources import Records
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.query.views.definition import Definition
 
 REST_FACTOR = 4  # after a cut, or a look that found nothing, the partitions are left alone for so many times as long
@@ -34,6 +33,7 @@ class PartitionedSources:
         definition: Definition,
         apply: Callable[[str, Records], int],
     ) -> None:
+        self._clock = pipeline.clock
         file = pipeline.config.file
         assert file is not None
         self._apply = apply
@@ -59,7 +59,7 @@ class PartitionedSources:
 
     def take_some(self) -> bool:
         """Take the next changes of each partition.  Returns whether any has more."""
-        began = time.monotonic()
+        began = self._clock.monotonic()
         answers = [self._read(feed) for feed in self.feeds]
         if not any(answer.changed for answer in answers):
             self._rest_after(began)
@@ -78,10 +78,10 @@ class PartitionedSources:
 
     def rest_seconds(self) -> float:
         """Until the partitions should be read again."""
-        return max(self._rests_until - time.monotonic(), 0)
+        return max(self._rests_until - self._clock.monotonic(), 0)
 
     def _rest_after(self, began: float) -> None:
-        now = time.monotonic()
+        now = self._clock.monotonic()
         self._rests_until = now + min(REST_FACTOR * (now - began), REST_SECONDS_MAX)
 
     def take_to_cut(self, take_others: Callable[[], bool], is_stopping: Callable[[], bool]) -> bool:
@@ -89,7 +89,7 @@ class PartitionedSources:
 
         `take_others` does the same for the entities without partitions.
         """
-        began, answers, lasted = time.monotonic(), list[tuple[Feed, Answer]](), list[bool]()
+        began, answers, lasted = self._clock.monotonic(), list[tuple[Feed, Answer]](), list[bool]()
         try:
             with ExitStack() as held:
                 ages = {}  # an interruption leaves the partitions with different pages, until those have come again

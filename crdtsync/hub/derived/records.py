@@ -5,24 +5,24 @@ Nothing is merged here, so a record has no edits, and is never expanded.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub import codec, pieces, state
 from crdtsync.hub.commit.batches import REFUSED
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.links.edit import UNKNOWN
 from crdtsync.hub.logs.change_log import Change, ChangeKind
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.service_edits import comparable
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Merged, next_version
 from crdtsync.hub.records.settled import SETTLED_BYTES_MAX, Settled, SettledLink
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import EntityWork
 from crdtsync.hub.spec import QUERY
+from crdtsync.hub.store import codec, pieces, state
+from crdtsync.support.clock import Clock
 
 Values = dict[str, Any]
 Rows = Mapping[str, Values | None]  # by key; None deletes the record
@@ -40,8 +40,8 @@ class Written:
 class _Cause:
     """What the records of one unit of work share."""
 
-    def __init__(self, correlation: str) -> None:
-        self.time, self.correlation = time.time(), correlation or state.unique_id()[5:]
+    def __init__(self, clock: Clock, correlation: str) -> None:
+        self.time, self.correlation = clock.time(), correlation or clock.unique_id()[5:]
         self.links = [SettledLink(QUERY, 0, self.time, created=self.time)]
 
 
@@ -57,7 +57,7 @@ def write(pipeline: Pipeline, entity: str, rows: Rows, *, check_maps: bool = Fal
         with pipeline.work() as work:
             if not pipeline.merging:
                 return written
-            records, cause = work.entity(entity), _Cause(correlation)
+            records, cause = work.entity(entity), _Cause(work.clock, correlation)
             records.load(keys)
             for key in keys:
                 try:
@@ -95,7 +95,7 @@ def _update(records: EntityWork, fields: Fields, key: str, row: Values | None, c
         values = dict(values)
         old = {name: value for name, value in had.items() if name in new or name not in values}
         _replace_map(records, key, values)
-    version = next_version(before.version)
+    version = next_version(before.version, cause.time)
     records.rows[key] = _packed_row(version, None if row is None else values, cause, may_settle=records.layout.settles)
     kind: ChangeKind = "delete" if row is None else "update" if before.exists else "create"
     records.changes.append(Change(key, version, kind, cause.time, QUERY, "", cause.correlation, old, new))

@@ -7,13 +7,13 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from crdtsync.hub import state
-from crdtsync.hub.json_null import as_none
+from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.logs.change_log import ChangeLog
-from crdtsync.hub.pieces import MARK, whole_value
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pieces import MARK, whole_value
+from crdtsync.hub.store.state import State
 
 RECORDS_AT_ONCE = 1000
 

@@ -7,20 +7,19 @@ steps run on the entity's own thread, whenever no change is waiting.  So no chan
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.config.derived import fingerprint, verified_as
 from crdtsync.hub.derived.derivation import Derivation
 from crdtsync.hub.derived.feeds import PartitionUnavailable
 from crdtsync.hub.derived.sources import keys_under
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.spec import Entity
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.verification.budget import Budget, Pace
 
 log = logging.getLogger("crdtsync.hub")
@@ -32,7 +31,7 @@ class Verification:
     """Regular passes keep to the budget.  One that an operator has asked for runs at full speed."""
 
     def __init__(self, store: State, entity: Entity, budget: Budget) -> None:
-        self._store, self._name, self._pace = store, verified_as(entity), Pace(budget)
+        self._store, self._name, self._pace = store, verified_as(entity), Pace(budget, store.clock)
         self._report = verifications.begin_report(store, self._name, fingerprint(entity))
         self._request = self._report.request  # that the running pass carries out
         self._steps: Iterator[None] | None = None  # of that pass
@@ -41,7 +40,9 @@ class Verification:
     def advance(self, derivation: Derivation) -> bool:
         """Take a step if one is due.  Returns whether the next may follow at once."""
         request = self._store.rows.get(state.VERIFY_REQUESTS + self._name)
-        is_due = self._steps is None and time.time() >= (self._report.finished or self._report.since) + EVERY
+        is_due = (
+            self._steps is None and self._store.clock.time() >= (self._report.finished or self._report.since) + EVERY
+        )
         if is_due or request not in (None, self._request):
             self._request, self._steps = request, self._pass(derivation)
         if self._steps is None:
@@ -49,7 +50,7 @@ class Verification:
         if self._request != self._report.request:
             next(self._steps, None)
             return True
-        if time.monotonic() >= self._rest_until:
+        if self._store.clock.monotonic() >= self._rest_until:
             self._pace.begin_step()
             next(self._steps, None)
             self._rest_until = self._pace.end_step(used_quota=False)
@@ -88,7 +89,7 @@ class Verification:
         drift = len(derivation.problems)
         self._report = replace(
             self._report,
-            finished=time.time(),
+            finished=self._store.clock.time(),
             records=records,
             different=repaired + drift,
             drift=drift,

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 
 KEYS_MAX = 4000  # under one alias; a Shopify product has up to 2,048 variants
 

@@ -10,15 +10,15 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.edits.documents import Document, DocumentReader, Line
 from crdtsync.hub.edits.line_locations import LineLocations
 from crdtsync.hub.edits.line_records import LineRecords, is_deleted
-from crdtsync.hub.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.records.posted import Posted, PostedLine
 from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -7,12 +7,12 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import expressions
-from crdtsync.hub.expressions import MISSING
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.expressions import MISSING
 from crdtsync.hub.links.edit import Time
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.values import converter, to_datetime
-from crdtsync.hub.pages import Invalid
 from crdtsync.hub.spec import Field, Movements
 
 AMOUNT_MAX = 1 << 53

@@ -6,11 +6,11 @@ usually selects kinds of event, so there only the update of a database's row cou
 
 from __future__ import annotations
 
-from crdtsync.hub import expressions
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival, Reading
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import verifications
-from crdtsync.hub.pages import Arrival, Reading
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 

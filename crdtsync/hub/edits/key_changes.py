@@ -12,11 +12,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival, Invalid, Reading
 from crdtsync.hub.edits.overlaps import note_survivor
 from crdtsync.hub.links.edit import EXISTS, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.merge.renaming import Renamer
-from crdtsync.hub.pages import Arrival, Invalid, Reading
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work

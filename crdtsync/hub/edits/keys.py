@@ -10,17 +10,17 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival, Invalid, Reading
 from crdtsync.hub.edits import aliases
 from crdtsync.hub.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.edits.overlaps import Overlaps, has_survived, is_news, likeliest
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.links.edit import EXISTS, Version
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.pages import Arrival, Invalid, Reading
 from crdtsync.hub.records.merged import WHOLE_RECORD
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spelling import plain_form
 
 
 class KeyReader:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from crdtsync.hub import expressions
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.offers import allocate
-from crdtsync.hub.pages import Invalid
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Flow, Movements, location_field
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
@@ -16,13 +15,13 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import expressions, state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.edits.documents import Document, DocumentReader, Line, Return
 from crdtsync.hub.edits.line_locations import LineLocations
 from crdtsync.hub.edits.line_records import LineRecords, is_deleted
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import Time
-from crdtsync.hub.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.departures import last_departure, present_key
 from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at
@@ -30,6 +29,7 @@ from crdtsync.hub.records.posted import REREADS, Posted, PostedLine
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -101,7 +101,7 @@ class MovementReader:
         wanted = self._wanted(work, document, lines, arrival.time)
         if ref is not None and any(wanted.get(place, _Wanted()).amount != lines[place].amount for place in lines):
             row_key = f"{REREADS}{flow.system}/{state.digest(flow.name, ref)}"
-            work.late[row_key] = [flow.name, ref, state.unique_id()]
+            work.late[row_key] = [flow.name, ref, work.clock.unique_id()]
 
     def _post(self, work: Work, row_key: str, document: Document, posted: Posted | None, arrival: Arrival) -> list[str]:
         """Returns the names of the records whose lines have changed."""
@@ -129,7 +129,7 @@ class MovementReader:
         version, current = arrival.version, arrival.event.current
         if posted is None or revisions or (version, current) != (posted.version, posted.current):
             # Without `at`, only this row shows that a document is an old one, so it is kept for ever.
-            changed_at = time.time() if self._spec.at else math.inf
+            changed_at = work.clock.time() if self._spec.at else math.inf
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values())).row()
         return list(dict.fromkeys(revision.record.name for revision in revisions))
 
@@ -282,7 +282,7 @@ class MovementReader:
 
     def _may_be_folded(self, work: Work, record: Record, location: str, at: Time) -> bool:
         """Whether a movement of this time may be part of the count that retention has made."""
-        if at >= time.time() - self._fold_after:
+        if at >= work.clock.time() - self._fold_after:
             return False
         counted = max(record.merged.time_of(name) for name in self._ledgers_of(location))
         return max(counted, LONG_AGO) < at <= counted_at(work, record, self._ledgers_of(location))

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival, Invalid, Reading
 from crdtsync.hub.links.edit import EXISTS, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.pages import Arrival, Invalid, Reading
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 
 ROWS_MAX = 4  # that are remembered under one key, beside the newest
 

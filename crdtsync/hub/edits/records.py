@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Outcome, Reading
 from crdtsync.hub.edits import echoes, restores, slow_reads
 from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.key_changes import KeyChanges, Located
@@ -17,10 +18,9 @@ from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.validation import Validator
-from crdtsync.hub.pages import Arrival, Finding, Invalid, Outcome, Reading
-from crdtsync.hub.pii import masked
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store.pii import masked
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -6,9 +6,9 @@ A restore sets sequences back, so a new row can get the key of one that the rest
 from __future__ import annotations
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.links.edit import EXISTS, Snapshot
 from crdtsync.hub.logs import verifications
-from crdtsync.hub.pages import Invalid
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 

@@ -9,18 +9,18 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.hub import compiled
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Finding, Invalid
 from crdtsync.hub.edits import echoes, restores
 from crdtsync.hub.links.edit import IGNORED
 from crdtsync.hub.logs.change_log import PackedChange
 from crdtsync.hub.mapping.validation import Validator
 from crdtsync.hub.merge.policies import is_plain
-from crdtsync.hub.pages import Finding, Invalid
 from crdtsync.hub.records.merged import next_version
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.store import compiled
 from crdtsync.hub.tracing import context
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class SettledEdits:
         self._has_rivals = self._route.two_way or len(records.layout.links) > 1
         is_valid = partial(self._is_valid, work) if self._validator.needed else None
         return compiled.native.SettledReader(
-            records.settled, self, records.maps, records.changes, is_valid, next_version(0)
+            records.settled, self, records.maps, records.changes, is_valid, next_version(0, work.clock.time())
         )
 
     def _unusual_keys(self, work: Work, records: EntityWork) -> list[str]:

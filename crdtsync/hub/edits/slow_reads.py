@@ -7,35 +7,39 @@ read under way is told what such writes replace.  If somebody has entered the ol
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
+from crdtsync.hub.core.pages import Replaced
 from crdtsync.hub.links.edit import EXISTS, Snapshot
 from crdtsync.hub.links.intent import Intent
-from crdtsync.hub.pages import Replaced
+
+_current: ContextVar[Replaced | None] = ContextVar("slow_read", default=None)  # of the running task
 
 
 class SlowReads:
-    """The reads that are under way.  Each is made and applied by one thread."""
+    """The reads that are under way.  Each is made and applied by one task."""
 
     def __init__(self) -> None:
-        self._open: dict[int, tuple[str, Replaced]] = {}  # by thread
+        self._open: dict[int, tuple[str, Replaced]] = {}
 
     @contextmanager
     def reading(self, system: str) -> Iterator[None]:
         """Enter it before the first request, and leave it once the last page is applied."""
-        self._open[threading.get_ident()] = system, {}
+        replaced: Replaced = {}
+        self._open[id(replaced)] = system, replaced
+        _current.set(replaced)
         try:
             yield
         finally:
-            del self._open[threading.get_ident()]
+            _current.set(None)
+            del self._open[id(replaced)]
 
     def replaced(self) -> Replaced | None:
-        """Since this thread's read began.  Use it under the pipeline's lock."""
-        read = self._open.get(threading.get_ident())
-        return None if read is None else read[1]
+        """Since this task's read began.  Use it under the pipeline's lock."""
+        return _current.get()
 
     def note_write(self, system: str, link_key: str, intent: Intent) -> None:
         """It was applied, in an unknown version.  Call it under the pipeline's lock, with the key of the link's row."""

@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from crdtsync.hub import state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.claims import Claims, Survey
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 FORMER = state.ROOT + "former/"  # + digest of entity and system: the addresses that were read, while a new one waits
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from crdtsync.hub import state
 from crdtsync.hub.gate.policy import Cause
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 ALLOWED = state.ROOT + "allowed/"  # + flow: by cause, a digest of the flow as it was when a person allowed that
 

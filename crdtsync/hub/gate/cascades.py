@@ -9,13 +9,13 @@ from contextlib import closing, suppress
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Unavailable, Write
 from crdtsync.hub.connectors import connector_class
-from crdtsync.hub.effects import Effect
+from crdtsync.hub.core.pages import Invalid, chunks
+from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.identity.checks import doubt
 from crdtsync.hub.ids.translator import connect
-from crdtsync.hub.pages import Invalid, chunks
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
-from crdtsync.hub.whole_rows import WholeRow
+from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 500
 

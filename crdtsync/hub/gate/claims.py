@@ -12,11 +12,11 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
+from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.gate.policy import Cause
-from crdtsync.hub.pages import chunks
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 
 CLAIMS = state.ROOT + "claims/"  # + `table_id`/key: a `Claim`
 CLAIMED = state.ROOT + "claimed/"  # + `table_id`: it may have claims

@@ -7,29 +7,28 @@ row that is there.
 from __future__ import annotations
 
 import dataclasses
-import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Result, Unavailable, Write
-from crdtsync.hub.effects import change_example
-from crdtsync.hub.expressions import MISSING, getter
+from crdtsync.hub.core.pages import Invalid, Item, PackedItem
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.addresses import holds_records
 from crdtsync.hub.gate.claims import FOREIGN, UNSURVEYED, Claim, Claims, Survey
+from crdtsync.hub.gate.effects import change_example
 from crdtsync.hub.gate.policy import CHANGED_QUERY, Cause, Harm, judge
 from crdtsync.hub.identity.restores import is_before_recovery, why_writes_wait
 from crdtsync.hub.kept.keeper import Keeper
+from crdtsync.hub.kit.expressions import MISSING, getter
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.links.edit import INITIAL
 from crdtsync.hub.logs import cursors, dead_letters, undo_log
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
-from crdtsync.hub.pages import Invalid, Item, PackedItem
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_merged
-from crdtsync.hub.whole_rows import WholeRow
+from crdtsync.hub.store import state
 
 Send = Callable[[list[Item]], list[Result]]
 
@@ -58,7 +57,7 @@ class Gate:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
-        self._started = time.time()
+        self._started = pipeline.clock.time()
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
@@ -226,7 +225,10 @@ class Gate:
         for name, old, new in self._values(row.data, write.changed):
             if old is None or old is MISSING or same(old, new):
                 continue
-            if not (is_stored_form(old, new) or (write.only_new and is_stamp(old, new, write.version / 1e6))):
+            if not (
+                is_stored_form(old, new)
+                or (write.only_new and is_stamp(old, new, write.version / 1e6, self._pipeline.clock.time()))
+            ):
                 return change_example(write.key, name, old, new, is_personal=is_personal)
         return ""
 
@@ -245,7 +247,9 @@ class Gate:
         if decisions.claims or decisions.adopted:
             with self._pipeline.lock:
                 self._claims.drop(decisions.adopted)
-                self._claims.note_withheld(time.time() if decisions.claims else self._claims.withheld_at)
+                self._claims.note_withheld(
+                    self._pipeline.clock.time() if decisions.claims else self._claims.withheld_at
+                )
                 self._claims.put(decisions.claims)
 
     # -- the write
@@ -278,7 +282,9 @@ class Gate:
         """Whether an earlier attempt can only have written these very values, so that another row is not the hub's."""
         if is_before_recovery(self._store.rows, write.version / 1e6):
             return False
-        if not self._pipeline.standing.alone and write.time < self._started:  # another node may have gone further
+        if (
+            not self._pipeline.layouts.standing.alone and write.time < self._started
+        ):  # another node may have gone further
             return False
         (row,) = self._store.rows.packed(state.merged_prefix(self._flow.entity), [write.key])
         merged = read_merged(row)

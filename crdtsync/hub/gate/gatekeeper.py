@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import addresses, preview
 from crdtsync.hub.gate.claims import WITHHELD, table_id
 from crdtsync.hub.gate.review import KINDS, Review
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.outbound.delivery import Delivery, Interrupted
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 
 class Gatekeeper:
@@ -22,7 +23,7 @@ class Gatekeeper:
             name: preview.Preview(pipeline, pipeline.routes[name], can_list=name in source.verified)
             for name in self._gaps.unread
         }
-        self.worker = Worker(pipeline, f"gate/{system}", self._run, system)
+        self.worker = Worker(pipeline, f"gate/{system}", self._run, system, lane=f"care/{system}")
         self.is_needed = bool(self._reviews or self._previews)
         self._lapse_outdated(system)
 
@@ -36,7 +37,7 @@ class Gatekeeper:
             if row["flow"] in flows and WITHHELD + table_id(flows[row["flow"]]) not in withheld & self._reviews.keys():
                 flow_conflicts.lapse(self._store, row["id"], "The flow has another table, key or direction.")
 
-    def _run(self, worker: Worker) -> None:
+    def _run(self, worker: Worker) -> Steps[None]:
         for key in list(self._store.bucket.keys(WITHHELD)):
             if (review := self._reviews.get(key)) is not None and review.is_due():
                 review.run(lambda: worker.connector)
@@ -48,7 +49,7 @@ class Gatekeeper:
                 return
         worker.succeeded()
         worker.disconnect()
-        worker.sleep(WAKE)
+        yield WAKE
 
     def _go_on(self, _asked_system: bool) -> None:
         if self.worker.stopping:

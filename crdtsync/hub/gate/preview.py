@@ -8,19 +8,19 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.effects import Effect, change_example
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import addresses
 from crdtsync.hub.gate.addresses import Address
+from crdtsync.hub.gate.effects import Effect, change_example
 from crdtsync.hub.gate.policy import Harm, judge
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.comparison import Comparison
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 ASKED = state.ROOT + "previews/"  # + flow: [its fingerprint, the conflict that asks about it]
 

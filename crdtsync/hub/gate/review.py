@@ -5,18 +5,18 @@ An answer covers exactly the rows that its conflict has counted.  Rows that are 
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.effects import Effect
+from crdtsync.hub.core.pages import chunks
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import cascades
 from crdtsync.hub.gate.claims import Claim, Claims
+from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.gate.policy import Cause, Harm, judge
 from crdtsync.hub.links.edit import fields_of
 from crdtsync.hub.logs import queues, undo_log
@@ -24,9 +24,8 @@ from crdtsync.hub.logs.undo_log import FieldStep, Step
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.outbound.delivery import Delivery
-from crdtsync.hub.pages import chunks
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import codec, state
 
 QUIET_SECONDS = 1.0  # without a further withheld write, after which their number counts as known
 QUIET_WAIT_MAX = 30.0  # s; then they are judged although more are coming
@@ -57,7 +56,7 @@ class Review:
         self._passed: dict[Cause, tuple[float, int]] = {}  # when deletions last passed, and how many in a row
 
     def is_due(self) -> bool:
-        withheld_at, now = self._claims.withheld_at, time.monotonic()
+        withheld_at, now = self._claims.withheld_at, self._pipeline.clock.monotonic()
         if not withheld_at or self._pipeline.paused(self._flow) or not self._delivery.first_copy.is_done:
             return False
         if any(self._store.rows.get(state.OPEN_CONFLICTS + id) is None for id in self._asked):
@@ -65,7 +64,9 @@ class Review:
         if withheld_at == self._reviewed:
             return now >= self._again_at
         self._waiting_since = self._waiting_since or now
-        is_quiet = time.time() > withheld_at + QUIET_SECONDS and not queues.depth(self._store, queues.MERGE)
+        is_quiet = self._pipeline.clock.time() > withheld_at + QUIET_SECONDS and not queues.depth(
+            self._store, queues.MERGE
+        )
         return (is_quiet and not self._has_requests()) or now > self._waiting_since + QUIET_WAIT_MAX
 
     def _has_requests(self) -> bool:
@@ -73,7 +74,11 @@ class Review:
 
     def run(self, connector: Callable[[], Connector]) -> None:
         """Raises Unavailable."""
-        began, withheld_at, is_delivered = time.monotonic(), self._claims.withheld_at, not self._has_requests()
+        began, withheld_at, is_delivered = (
+            self._pipeline.clock.monotonic(),
+            self._claims.withheld_at,
+            not self._has_requests(),
+        )
         groups: dict[tuple[str, Cause, bool], Held] = defaultdict(dict)
         allowed = []
         for key, claim in self._claims.items():
@@ -93,7 +98,7 @@ class Review:
         with self._pipeline.lock:
             if not groups and (is_delivered or not allowed) and self._claims.withheld_at == withheld_at:
                 self._claims.note_withheld(0)
-        self._reviewed, self._waiting_since, now = withheld_at, 0, time.monotonic()
+        self._reviewed, self._waiting_since, now = withheld_at, 0, self._pipeline.clock.monotonic()
         self._again_at = now + max(AGAIN_SECONDS if asked else QUIET_SECONDS, REST_FACTOR * (now - began))
 
     def _settle(self, connector: Callable[[], Connector], conflict: str, cause: Cause, held: Held) -> str:
@@ -109,7 +114,7 @@ class Review:
         verdict = judge(self._flow, harm)
         # What is left of a question does not pass for being little, unless it was about a cascade that is gone.
         if verdict.action == "pass" and not (is_open and cause != "undo" and harm.rows):
-            self._passed[cause] = (time.monotonic(), harm.rows)
+            self._passed[cause] = (self._pipeline.clock.monotonic(), harm.rows)
             self._release(held)
             return ""
         if not is_open:
@@ -146,7 +151,7 @@ class Review:
             for key in held:
                 deletions.add(key)
         passed_at, passed = self._passed.get(cause, (0.0, 0))
-        passed = passed if time.monotonic() < passed_at + PASSED_SECONDS else 0
+        passed = passed if self._pipeline.clock.monotonic() < passed_at + PASSED_SECONDS else 0
         table_rows = passed + self._count_rows(connector, at_most=100 * (deletions.rows + passed))
         harm = Harm(cause, table_rows, deletions.rows and deletions.rows + passed, sum(each.rows for each in reached))
         return harm, [deletions, *reached]
@@ -223,8 +228,10 @@ class Review:
             if not record.merged.exists:
                 fields = {name: FieldStep(value) for name, value in known.items()}
                 steps.append(codec.pack(Step(record.key, "restore", record.merged.version, fields)))
-        id = undo_log.ID_PREFIX + state.digest(state.unique_id())[:10]
-        request = undo_log.Request(time.time(), "hub", "A person has kept the rows.", f"deletions of {entity}", 1)
+        id = undo_log.ID_PREFIX + state.digest(self._pipeline.clock.unique_id())[:10]
+        request = undo_log.Request(
+            self._pipeline.clock.time(), "hub", "A person has kept the rows.", f"deletions of {entity}", 1
+        )
         self._store.rows.put(undo_log.REQUESTS + id, request)
         part = {"undo": id, "part": 0, "entity": entity, "steps": undo_log.compress_steps(steps)}
         queues.put(self._store, queues.MERGE, part | {"renames": self._pipeline.change_log.renames(entity)}, len(steps))

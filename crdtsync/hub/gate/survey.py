@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
@@ -12,13 +11,13 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event, Unavailable
-from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.gate.addresses import holds_records
 from crdtsync.hub.gate.claims import UNSURVEYED, Claims, Survey
 from crdtsync.hub.gate.policy import Harm, judge
-from crdtsync.hub.pages import Invalid
+from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.partitions.keys import own_events
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -29,6 +28,7 @@ class Surveyor:
     """Of one flow.  Only the thread that writes it advances it."""
 
     def __init__(self, store: State, route: Route, *, can_list: bool) -> None:
+        self._clock = store.clock
         self._route, self._flow, self._claims = route, route.flow, Claims(store, route.flow)
         self._is_needed, self._can_list = holds_records(route.flow) and not route.two_way, can_list
         self._position: Any = None
@@ -55,18 +55,18 @@ class Surveyor:
             # It may overwrite any row, and need not wait for a right that its role may never get.
             log.debug("%s: the rows of the target cannot be listed: %s", self._flow.name, type(error).__name__)
             fingerprint = UNSURVEYED
-        self._claims.store_survey(replace(survey, is_done=True, fingerprint=fingerprint, time=time.time()))
+        self._claims.store_survey(replace(survey, is_done=True, fingerprint=fingerprint, time=self._clock.time()))
         self._position = None
 
     def _list_some(self, connector: Connector) -> bool:
         """Returns whether it has come to the end."""
         if self._position is None and self._claims.any:
             self._claims.drop([key for key, _ in self._claims.items()])
-        deadline = time.monotonic() + STEP_SECONDS
+        deadline = self._clock.monotonic() + STEP_SECONDS
         for page in connector.scan(self._flow, self._position):
             check_page(page, "scan")
             self._claims.note_foreign(list(self._keys(own_events(self._route, page.events))))
-            if page.events and page.position is not None and time.monotonic() > deadline:
+            if page.events and page.position is not None and self._clock.monotonic() > deadline:
                 self._position = page.position
                 return False
         return True

@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 
 from crdtsync.hub.connector import Connector, Unavailable
-from crdtsync.hub.identities import Identity
 from crdtsync.hub.identity import judgement, known
 from crdtsync.hub.identity.judgement import Use, Verdict
 from crdtsync.hub.identity.known import Known
-from crdtsync.hub.state import State
+from crdtsync.hub.kit.identities import Identity
+from crdtsync.hub.store.state import State
 
 
 def identify(connector: Connector) -> Identity | None:

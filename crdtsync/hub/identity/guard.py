@@ -4,24 +4,23 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.claims import Claims
-from crdtsync.hub.identities import Identity, Mark
 from crdtsync.hub.identity import checks, judgement, known, restores
 from crdtsync.hub.identity.judgement import Verdict
 from crdtsync.hub.identity.known import Known
 from crdtsync.hub.identity.questions import Question
+from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.verifications import GapKind
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -52,7 +51,7 @@ class Guard:
     def admit(self, connector: Connector, *, has_failed: bool) -> None:
         """Call it before a new connector is used.  Raises InDoubt, and Unavailable if the system does not answer."""
         self.require_no_doubt()
-        is_recent = self._passed_at is not None and time.monotonic() < self._passed_at + QUOTA_SECONDS
+        is_recent = self._passed_at is not None and self._pipeline.clock.monotonic() < self._passed_at + QUOTA_SECONDS
         if connector.scans_cheaply or has_failed or not is_recent:
             self.check(connector)
 
@@ -66,13 +65,13 @@ class Guard:
             if not self._is_unchanged(connector) or self._passed_at is None or self.doubt:
                 with self._lock:
                     self._settle(connector)
-                    self._passed_at = time.monotonic()
+                    self._passed_at = self._pipeline.clock.monotonic()
         except InDoubt:
             raise
         except Unavailable:
             self._note_failure()
             raise
-        self._passed_at = time.monotonic()
+        self._passed_at = self._pipeline.clock.monotonic()
 
     def _is_unchanged(self, connector: Connector) -> bool:
         """The usual case.  It takes no lock, so that the threads do not wait for each other to connect."""
@@ -101,8 +100,8 @@ class Guard:
             self.doubt = f"{reason} See: crdtsync hub conflicts show {self._question.ask(found, reason)}"
             raise InDoubt(self.doubt)
         # The consequences are stored first, so that a crash in between only repeats them.
-        self._note_consequences(before or Known.new(), found, verdict)
-        after = (before or Known.new()).updated(found)
+        self._note_consequences(before or Known.new(self._pipeline.clock.random), found, verdict)
+        after = (before or Known.new(self._pipeline.clock.random)).updated(found)
         if after != before:
             known.save(self._store, self._system, after)
         self._question.withdraw(f"The known {self._system} answers again.")
@@ -113,7 +112,7 @@ class Guard:
         # A dump that is being loaded brings the table of marks, and fails if the hub has created that meanwhile.
         may_be_loading = verdict.kind == "went back" and not (after.left or connector.keeps_only_copies)
         if may_be_loading and found.ids and found.are_ids_unique:
-            self._no_mark_before = time.monotonic() + RELOAD_SECONDS
+            self._no_mark_before = self._pipeline.clock.monotonic() + RELOAD_SECONDS
         if self._is_mark_due and not (may_be_loading and found.is_empty):
             self._leave_mark(connector)
         self._is_mark_due, self.doubt = False, ""
@@ -137,7 +136,7 @@ class Guard:
     def _note_consequences(self, before: Known, found: Identity, verdict: Verdict) -> None:
         system, counter, pipeline = self._system, before.counter_in(found), self._pipeline
         # A standby's position may be behind what its predecessor had confirmed, and a running stream's is.
-        is_at_rest = self._passed_at is None and pipeline.standing.alone and pipeline.config.partition is None
+        is_at_rest = self._passed_at is None and pipeline.layouts.standing.alone and pipeline.config.partition is None
         if counter > before.counter or (found.is_past_position and is_at_rest and not counter):
             restores.note_restore(pipeline, system)
         if verdict.kind == "doubt":
@@ -176,16 +175,20 @@ class Guard:
     def _leave_mark(self, connector: Connector) -> None:
         """A counter is on disk, and with the standbys, before it is used.  Otherwise a crash would be a restore."""
         current = known.load(self._store, self._system)
-        if current is None or not connector.can("leave_mark") or time.monotonic() < self._no_mark_before:
+        if (
+            current is None
+            or not connector.can("leave_mark")
+            or self._pipeline.clock.monotonic() < self._no_mark_before
+        ):
             return
         if self._reserved_at is None or current.counter <= current.left:
             known.save(self._store, self._system, current := replace(current, counter=current.counter + 1))
             self._store.node.sync()
-            self._reserved_at = time.time()
+            self._reserved_at = self._pipeline.clock.time()
         is_first = current.counter == 1  # a standby that lacks the counter lacks the hub's id too
         if is_first or heartbeats.replicated_until(self._store, connector.system) >= self._reserved_at:
             self._reserved_at = None
             if connector.leave_mark(Mark(current.hub, self._system, current.counter)):
                 known.save(self._store, self._system, replace(current, left=current.counter))
             elif not current.left and current.instance:  # the role may not, unless the database does not exist yet
-                self._no_mark_before = time.monotonic() + REFUSED_SECONDS
+                self._no_mark_before = self._pipeline.clock.monotonic() + REFUSED_SECONDS

@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from crdtsync.hub.identities import Identity
 from crdtsync.hub.identity.known import Known
+from crdtsync.hub.kit.identities import Identity
 
 MARKS_MISSED_MAX = 100  # by a standby, which is several minutes of changes
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import secrets
+from random import Random
 
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub import state
-from crdtsync.hub.identities import Identity
-from crdtsync.hub.state import State
+from crdtsync.hub.kit.identities import Identity
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 KNOWN = state.ROOT + "identities/"  # + system: a `Known`
 NEIGHBOURS_MAX = 200
@@ -30,8 +30,8 @@ class Known(Struct, frozen=True):
     busy: float = 0  # it has had changes after this time.  0 once it has failed
 
     @staticmethod
-    def new() -> Known:
-        return Known(secrets.token_hex(8))
+    def new(random: Random) -> Known:
+        return Known(random.randbytes(8).hex())
 
     def counter_in(self, found: Identity) -> int:
         """Of this hub's mark, or 0."""

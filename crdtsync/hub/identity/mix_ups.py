@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from crdtsync.hub.connector import Connector, Problem, Unavailable
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.spec import Flow, HubConfig
 
 TABLES_NAMED = 3

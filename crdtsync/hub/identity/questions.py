@@ -10,11 +10,11 @@ import msgspec
 from msgspec import Struct
 
 from crdtsync.errors import BucketNotHeld
-from crdtsync.hub import state
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 QUESTIONS = state.ROOT + "identity-questions/"  # + system: an `Asked`
 

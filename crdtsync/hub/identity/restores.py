@@ -7,15 +7,14 @@ and its log is read.  Until then, no flow writes the records of that entity.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable
 from typing import Any
 
-from crdtsync.hub import state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import queues, verifications
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import Rows, State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import Rows, State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -31,7 +30,7 @@ def why_writes_wait(pipeline: Pipeline, flow: Flow, *, to_repair: bool = False) 
     rows, witnesses = pipeline.state.rows, pipeline.witnesses
     if witnesses.are_awaited(flow.system, is_patient=to_repair):
         systems = (source.system for source in _sources_of(pipeline, flow))
-        if silent := witnesses.unheard(pipeline.standing.systems.intersection(systems)):
+        if silent := witnesses.unheard(pipeline.layouts.standing.systems.intersection(systems)):
             return f"The hub has not reached {silent[0]} since its start, so its records may be out of date."
     if rows.get(RESTORED) is None:
         return ""
@@ -53,7 +52,7 @@ def is_before_recovery(rows: Rows, moment: float) -> bool:
 
 def note_restore(pipeline: Pipeline, witness: str) -> None:
     """`witness` is the system that has seen a later state of this hub."""
-    store, now = pipeline.state, time.time()
+    store, now = pipeline.state, pipeline.clock.time()
     reason = f"The hub's state is older than what {witness} has seen of it, as after a restore of its directory."
     log.warning("%s The hub reads its sources again before it writes.", reason)
     with pipeline.lock:
@@ -99,7 +98,7 @@ def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], b
             continue
         with pipeline.lock:
             if store.rows.get(OUTDATED + flow.name) == since and _is_read_again(pipeline, flow, since):
-                store.rows.put(RESTORED, time.time())
+                store.rows.put(RESTORED, pipeline.clock.time())
                 store.rows.delete(OUTDATED + flow.name)
 
 

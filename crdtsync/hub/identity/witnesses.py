@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Set
+
+from crdtsync.support.clock import Clock
 
 PATIENCE_SECONDS = 60  # for which a source that is down holds up the changes of the targets without a mark
 
@@ -11,9 +12,10 @@ PATIENCE_SECONDS = 60  # for which a source that is down holds up the changes of
 class Witnesses:
     """A target with the hub's mark shows a restore by itself.  Any other depends on the marks in the sources."""
 
-    def __init__(self) -> None:
-        self._until = time.monotonic() + PATIENCE_SECONDS
-        self.state_time = time.time()  # when a hub last ran with this state, before this process
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._until = self._clock.monotonic() + PATIENCE_SECONDS
+        self.state_time = self._clock.time()  # when a hub last ran with this state, before this process
         self._awaited: set[str] = set()
         self._with_mark: set[str] = set()
 
@@ -27,7 +29,11 @@ class Witnesses:
             self._with_mark.add(system)
 
     def are_awaited(self, target: str, *, is_patient: bool) -> bool:
-        return bool(self._awaited) and target not in self._with_mark and (is_patient or time.monotonic() < self._until)
+        return (
+            bool(self._awaited)
+            and target not in self._with_mark
+            and (is_patient or self._clock.monotonic() < self._until)
+        )
 
     def unheard(self, systems: Set[str]) -> list[str]:
         return sorted(self._awaited & systems)

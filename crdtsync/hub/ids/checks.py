@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from crdtsync.hub.catalogue import TableDefinition
 from crdtsync.hub.config.ids import IdColumns, column_of, holds_rows, id_columns, is_local, match_fields, path_of
 from crdtsync.hub.connector import Connector, Problem
 from crdtsync.hub.connectors.numbering import NumbersRows
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.spec import Flow, HubConfig
 
 

@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import state
 from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.config.shops import has_shop_ids, numbering_flows
+from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids.keys import as_id
-from crdtsync.hub.pages import chunks
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 PAGE = 1000
 

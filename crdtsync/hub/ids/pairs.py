@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.numbering import Numbering, pair_table_name
+from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids.keys import Spelling
-from crdtsync.hub.pages import chunks
 from crdtsync.hub.spec import Flow
 
 ROWS_AT_ONCE = 1000

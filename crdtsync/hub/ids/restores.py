@@ -11,18 +11,18 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config.ids import IdColumns, column_of, match_fields, path_of
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.ids.pairs import Pair, Pairs
 from crdtsync.hub.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.mapping.sameness import same
-from crdtsync.hub.pieces import Reference
-from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.state import State
 
 
 def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:

@@ -8,7 +8,6 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import IdColumns, id_columns
 from crdtsync.hub.config.shops import paired_entities
@@ -20,7 +19,8 @@ from crdtsync.hub.ids.checks import match_columns, obstacle
 from crdtsync.hub.ids.keys import Spelling
 from crdtsync.hub.ids.pairs import KEPT, SET_UP, Pair, Pairs, PairTable, lost
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from crdtsync.hub.connector import Event
-from crdtsync.hub.pages import Arrival, Origin
+from crdtsync.hub.core.pages import Arrival, Origin
 
 CLOCK_AHEAD_MAX = 300  # s.  An edit dated far in the future would win against every later one
 TEXT_MAX = 256  # of an id, a type or a correlation id in the log

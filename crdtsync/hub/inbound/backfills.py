@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable
 from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub import state
 from crdtsync.hub.config import shops
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Page
-from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.pages import Origin
+from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.partitions.keys import own_events
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -74,10 +74,15 @@ class Backfills:
     def restart(self, route: Route) -> None:
         with self._pipeline.lock:
             latest = self._latest(route)
-            backfill = Backfill(state.unique_id(), route.fingerprint, time.time(), latest.complete if latest else "")
+            backfill = Backfill(
+                self._pipeline.clock.unique_id(),
+                route.fingerprint,
+                self._pipeline.clock.time(),
+                latest.complete if latest else "",
+            )
             self._rows.put(state.BACKFILLS + route.flow.name, msgspec.structs.asdict(backfill))
 
-    def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> bool:
+    def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> Steps[bool]:
         """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
         config = self._pipeline.config
         waiting = {*self.blocked, *self._intake.gaps.unread}
@@ -90,31 +95,33 @@ class Backfills:
                 self.restart(route)
                 return True
             if latest is not None and latest.state == "running":
-                self._tried[route.flow.name] = time.monotonic()
-                self._scan(worker, route, latest, has_read_until)
+                self._tried[route.flow.name] = self._pipeline.clock.monotonic()
+                yield from self._scan(worker, route, latest, has_read_until)
                 return True
         return False
 
-    def _scan(self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]) -> None:
+    def _scan(
+        self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]
+    ) -> Steps[None]:
         flow = route.flow
         # Only the log tells a new shipment from an old one, so it has to bring a row before the scan does.
         follows_log = route.exact and shops.reads_actions(self._pipeline.config, flow)
         for page in worker.connector.scan(flow, backfill.position):
             check_page(page, "scan")
-            scanned = time.time()
+            scanned = self._pipeline.clock.time()
             while follows_log and page.events and not has_read_until(scanned):
                 if worker.stopping or worker.paused:
                     return
-                worker.sleep(WAKE / 4)
-            if not self._take_page(worker, route, backfill, page) or worker.paused:
+                yield WAKE / 4
+            if not (yield from self._take_page(worker, route, backfill, page)) or worker.paused:
                 return
-        backfill.state, backfill.finished = "done", time.time()
+        backfill.state, backfill.finished = "done", self._pipeline.clock.time()
         backfill.total, backfill.complete = backfill.done, route.fingerprint
         if self._store(worker, route, backfill, []):
             self._intake.filling.discard(flow.name)
             log.info("%s: the backfill is complete (records: %d)", flow.name, backfill.done)
 
-    def _take_page(self, worker: Worker, route: Route, backfill: Backfill, page: Page) -> bool:
+    def _take_page(self, worker: Worker, route: Route, backfill: Backfill, page: Page) -> Steps[bool]:
         """Returns whether to go on."""
         if page.total is not None:
             backfill.total = page.total // (route.share.partitions if route.share else 1)
@@ -128,7 +135,8 @@ class Backfills:
                 backfill.position = page.position
             if not self._store(worker, route, backfill, events):
                 return False
-            worker.yield_to_critical()
+            yield 0
+            yield from worker.yield_to_critical()
         return True
 
     def _store(self, worker: Worker, route: Route, backfill: Backfill, events: list[Event]) -> bool:
@@ -138,6 +146,8 @@ class Backfills:
             if worker.stopping or latest is None or latest.id != backfill.id:
                 return False
             checkpoint = {state.BACKFILLS + route.flow.name: msgspec.structs.asdict(backfill)}
-            self._intake.apply(events, Origin("scan", time.time(), route.flow.name, baseline=True), checkpoint)
+            self._intake.apply(
+                events, Origin("scan", self._pipeline.clock.time(), route.flow.name, baseline=True), checkpoint
+            )
         worker.succeeded()
         return True

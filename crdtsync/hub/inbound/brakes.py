@@ -6,17 +6,16 @@ burst the brake counts the hub's records, and the rows that the system has left.
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from contextlib import closing, suppress
 from typing import NamedTuple
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import allowances
 from crdtsync.hub.gate.policy import BRAKE_ROWS_MIN, Harm, judge
 from crdtsync.hub.ids.translator import connect
-from crdtsync.hub.pipeline import Pipeline
 
 WINDOW_SECONDS = 60
 RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
@@ -69,7 +68,7 @@ class Brake:
         """Why the deletions among the events must not pass, or "".  Raises Unavailable."""
         own = [event for event in events if self.flow.resource in ("", event.resource) and not event.own]
         deletions, inserts = sum(map(self.is_deletion, own)), sum(event.type == "insert" for event in own)
-        now, net = time.monotonic(), max(deletions - inserts, -max(self._net, 0))
+        now, net = self._store.clock.monotonic(), max(deletions - inserts, -max(self._net, 0))
         while self._pages and self._pages[0].time < now - WINDOW_SECONDS:
             old = self._pages.popleft()
             self._deletions, self._net = self._deletions - old.deletions, self._net - old.net
@@ -92,7 +91,7 @@ class Brake:
 
     def _loss(self, net: int) -> tuple[int, int]:
         """(the rows that the table had, how many fewer it has now)"""
-        count, seen, now = self._count, self._net_ever + net, time.monotonic()
+        count, seen, now = self._count, self._net_ever + net, self._store.clock.monotonic()
         if count is None or now > count.time + WINDOW_SECONDS:
             passed = sum(page.net for page in self._pages if page.has_passed)
             table_rows = passed + sum(1 for _ in self._store.bucket.keys(f"{self.flow.entity}:"))

@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.hub.connector import Page
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.streams import Method, PageReader
 from crdtsync.hub.partitions.collector import collected_pages
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.tasks.worker import Worker
 
 
 class CollectedReader(PageReader):

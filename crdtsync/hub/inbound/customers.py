@@ -6,17 +6,16 @@ one checkout.  It creates a customer whom the hub lacks, and never changes one.
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival
 from crdtsync.hub.links.edit import TICK
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.people import deciding
 from crdtsync.hub.mapping.shop_ids import CustomerMapper, Identity
-from crdtsync.hub.pages import Arrival
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.work import Work
 
@@ -85,7 +84,7 @@ class Customers:
         if record.merged.exists or record.merged.erased or not is_new:
             return None
         record.links[self._route.link_prefix] = Link()  # so that all of the snapshot is an edit
-        return replace(arrival, time=max(time.time(), record.merged.deleted_at + TICK))
+        return replace(arrival, time=max(work.clock.time(), record.merged.deleted_at + TICK))
 
     def _owns_account(self, key: str, who: Identity) -> bool:
         """An order can have another person's address than its account has.  So the account's own event decides."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Connector, Event
-from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import codec
 
 
 def may_be_outdated(event: Event) -> bool:

@@ -12,15 +12,15 @@ from typing import NamedTuple
 
 import xxhash
 
-from crdtsync.hub import codec, compiled
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pages import Origin, Outcome
 from crdtsync.hub.edits.records import RecordReader
 from crdtsync.hub.edits.stage import Reader
 from crdtsync.hub.inbound.arrivals import CLOCK_AHEAD_MAX
+from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.mapping.stage import FlowMapping
-from crdtsync.hub.packed import PackedEvent
-from crdtsync.hub.pages import Origin, Outcome
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import codec, compiled
 
 
 class FlowCounts(NamedTuple):

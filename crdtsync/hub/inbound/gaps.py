@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections.abc import Collection, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.addresses import awaits_preview
 from crdtsync.hub.inbound.brakes import Brake
 from crdtsync.hub.logs import heartbeats, verifications
 from crdtsync.hub.merge import flow_conflicts
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
 
 log = logging.getLogger("crdtsync.hub")
@@ -36,7 +35,7 @@ class Gaps:
         # By name, the resources of the flows that are not read until `gate/preview.py` has accepted them.
         self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
         self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
-        self._started = time.time()
+        self._started = pipeline.clock.time()
         self._moved_at = 0.0
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
 
@@ -59,7 +58,7 @@ class Gaps:
 
     def note_move(self) -> None:
         """The system has moved with all its changes.  Its stream finds another log there, but nothing was reverted."""
-        self._moved_at = time.time()
+        self._moved_at = self._pipeline.clock.time()
 
     def _note_truncation(self, flow: Flow, gap: Gap) -> None:
         """A reload that is under way does not end with a later transaction."""
@@ -89,7 +88,7 @@ class Gaps:
         report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
         if report is None:
             return True
-        if report.error and time.time() > gap.since + FAILING_SECONDS_MAX:
+        if report.error and self._pipeline.clock.time() > gap.since + FAILING_SECONDS_MAX:
             return False
         return report.question is None or report.question.gap != gap.id
 
@@ -114,7 +113,7 @@ class Gaps:
         is_reload: bool = False,
     ) -> None:
         with self._pipeline.lock:
-            self._watched[flow.resource] = time.monotonic()
+            self._watched[flow.resource] = self._pipeline.clock.monotonic()
             verifications.note_gap(self._store, flow.name, kind, reason, at_takeover=at_takeover, is_reload=is_reload)
 
     def screen(self, events: list[Event]) -> list[Event]:
@@ -127,7 +126,7 @@ class Gaps:
             with self._pipeline.lock:
                 self._note_refills(events)
                 touched = {"", *(event.resource for event in events)}
-                self._watched |= dict.fromkeys(touched & self._watched.keys(), time.monotonic())
+                self._watched |= dict.fromkeys(touched & self._watched.keys(), self._pipeline.clock.monotonic())
         return events
 
     def _without_unread(self, events: list[Event]) -> list[Event]:
@@ -156,7 +155,9 @@ class Gaps:
     def quiet_for(self, flow: Flow) -> float:
         """Seconds since the flow's resource last had an event or a gap, counted from the first call at the earliest."""
         with self._pipeline.lock:
-            return time.monotonic() - self._watched.setdefault(flow.resource, time.monotonic())
+            return self._pipeline.clock.monotonic() - self._watched.setdefault(
+                flow.resource, self._pipeline.clock.monotonic()
+            )
 
     def stop_watching(self, flow: Flow) -> None:
         with self._pipeline.lock:

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
 from typing import Any
 
 from msgspec.structs import replace
 
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Event
-from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound import deletions
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.streams import Poller
+from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.logs import queues
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import codec
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 BURST = 400  # events from the inbox at a time
 BURST_PAUSE = 9  # during a burst, times as long as applying them took
@@ -34,22 +34,24 @@ class InboxReader:
         self._intake, self._backfills, self._poller = intake, backfills, poller
         self._routes = {route.flow.name: route for route in intake.routes}
 
-    def drain(self, worker: Worker) -> None:
-        pipeline = self._pipeline
-        with closing(queues.Reader(pipeline.state, queues.inbox(self._system))) as reader:
+    def drain(self, worker: Worker) -> Steps[None]:
+        pipeline, arrived = self._pipeline, Signal()
+        with closing(queues.Reader(pipeline.state, queues.inbox(self._system), arrived)) as reader:
             while not worker.stopping:
-                entries = reader.take(WAKE, BURST)
+                arrived.clear()
+                entries = reader.take(BURST)
                 if worker.paused:
                     return
                 if entries:
-                    started, receiving = time.monotonic(), pipeline.receiving_cpu
+                    started, receiving = self._pipeline.clock.monotonic(), pipeline.backpressure.receiving_cpu
                     self._take(worker, [entry for _, entry in entries])
                     reader.done(entries)
                     worker.succeeded()
-                    worker.yield_to_critical()
-                    took = time.monotonic() - started
-                    if took > BURST_PROBE / 4 and pipeline.receiving_cpu > receiving:
-                        yield_to_receiver(pipeline, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
+                    yield from worker.yield_to_critical()
+                    took = self._pipeline.clock.monotonic() - started
+                    if took > BURST_PROBE / 4 and pipeline.backpressure.receiving_cpu > receiving:
+                        yield from yield_to_receiver(pipeline, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
+                yield 0 if entries else Wait(arrived, WAKE)
 
     def _take(self, worker: Worker, entries: list[dict[str, Any]]) -> None:
         """Apply the inbox's entries, consecutive webhooks as one page."""
@@ -98,13 +100,13 @@ def _continues(page: Origin, entry: Origin) -> bool:
     return alike and not entry.attempts and entry.received < page.received + PAGE_SECONDS
 
 
-def yield_to_receiver(pipeline: Pipeline, worker: Worker, seconds: float) -> None:
+def yield_to_receiver(pipeline: Pipeline, worker: Worker, seconds: float) -> Steps[None]:
     """Wait up to `seconds` while answering webhooks alone takes over half of a core.
 
     Such a burst cannot be applied as fast as it arrives.  Senders give up after seconds, but the inbox can wait.  When
     it is full, the answers stop and it drains.
     """
-    started, before, waited = time.monotonic(), pipeline.receiving_cpu, 0.0
-    while waited < seconds and pipeline.receiving_cpu - before >= waited / 2 and not worker.stopping:
-        worker.sleep(BURST_PROBE)
-        waited = time.monotonic() - started
+    started, before, waited = pipeline.clock.monotonic(), pipeline.backpressure.receiving_cpu, 0.0
+    while waited < seconds and pipeline.backpressure.receiving_cpu - before >= waited / 2 and not worker.stopping:
+        yield BURST_PROBE
+        waited = pipeline.clock.monotonic() - started

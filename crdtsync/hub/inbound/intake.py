@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pages import EXTREME, Arrival, Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits.stage import find_edits, follow_levels, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.documents import DOCUMENTS_AT_ONCE, Documents
@@ -20,8 +21,6 @@ from crdtsync.hub.inbound.gaps import Gaps
 from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
-from crdtsync.hub.pages import EXTREME, Arrival, Origin
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.posted import REREADS
 
@@ -74,7 +73,7 @@ class Intake:
     def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> None:
         pipeline = self._pipeline
         mappings = [mapping for mapping in self._mappings if origin.flow in ("", mapping.flow.name)]
-        page_id = state.unique_id()[5:]
+        page_id = self._pipeline.clock.unique_id()[5:]
         with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
             origin = replace(origin, filling=frozenset(self.filling), replaced=pipeline.slow_reads.replaced())
             with ExitStack() as spans, pipeline.work() as work:  # leaving the block merges and commits

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from crdtsync import errors
-from crdtsync.hub import state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.streams import PageReader
@@ -16,8 +15,9 @@ from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.fetchers import is_shared, outlet_name
 from crdtsync.hub.partitions.inlet import Inlet
 from crdtsync.hub.partitions.parcels import Parcel
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 SILENCE_SECONDS = 2.0  # after which the main hub's stream is taken to be failing
 
@@ -34,9 +34,9 @@ class ParcelReader(PageReader):
         self._position: object = None
 
     def is_failing(self, stream: Worker) -> bool:
-        return time.time() > stream.succeeded_at + SILENCE_SECONDS
+        return self._pipeline.clock.time() > stream.succeeded_at + SILENCE_SECONDS
 
-    def stream(self, worker: Worker) -> None:
+    def stream(self, worker: Worker) -> Steps[None]:
         """A failure is the main hub's to report and to back off from, so the inlet stays open.
 
         It does in a pause too, for which the main hub first sends the rest of a source's transaction.
@@ -54,7 +54,7 @@ class ParcelReader(PageReader):
                         self._position = self._begin("stream", worker)
                         worker.disconnect()
                     session = offer.session
-                    self._take(offer.parcel, worker)
+                    yield from self._take(offer.parcel, worker)
                 except errors.Closed:
                     raise
                 except Exception as error:
@@ -73,7 +73,7 @@ class ParcelReader(PageReader):
         with exchange.fetchers.using(worker) as fetcher, exchange.serving_outlet(partition, name, fetcher):
             yield
 
-    def _take(self, parcel: Parcel, worker: Worker) -> None:
+    def _take(self, parcel: Parcel, worker: Worker) -> Steps[None]:
         page = parcel.page
         if page.events and self._transactions is not None:
             self._store.rows.put(self._reached_key, page.events[-1].version)
@@ -87,8 +87,8 @@ class ParcelReader(PageReader):
         if page.blocked is not None:
             self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
         self._note_progress(worker, page, parcel.read_until)
-        self._pipeline.parcels_until[self._system] = self.read_until
+        self._pipeline.progress.parcels.advance(self._system, self.read_until)
         worker.succeeded()
         self.unstarted.clear()
         if page.events:
-            worker.yield_to_critical()
+            yield from worker.yield_to_critical()

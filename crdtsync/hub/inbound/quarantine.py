@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Sequence
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.core.pages import EXTREME, Arrival, Finding, Invalid
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import dead_letters, queues
-from crdtsync.hub.pages import EXTREME, Arrival, Finding, Invalid
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -83,6 +82,7 @@ class Quarantine:
             self._warn(f"{flow.name if flow else self._system}: quarantined an event as dead letter {id}: {reason}")
         work.early[state.DEAD_LETTERS + id] = dead_letters.letter(
             id,
+            work.clock.time(),
             "event",
             self._system,
             flow,
@@ -106,7 +106,7 @@ class Quarantine:
             return ""
 
     def _warn(self, message: str) -> None:
-        minute = int(time.monotonic() // 60)
+        minute = int(self._pipeline.clock.monotonic() // 60)
         self._minute, self._warnings = minute, self._warnings + 1 if minute == self._minute else 1
         if self._warnings <= WARNINGS_PER_MINUTE:
             more = " Further ones in this minute are not logged." * (self._warnings == WARNINGS_PER_MINUTE)

@@ -11,15 +11,15 @@ from typing import Any
 
 from msgspec import Struct
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.fields import Fields
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pieces import Reference
-from crdtsync.hub.pii import is_sealed
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import is_sealed
 
 SLICE = 250
 

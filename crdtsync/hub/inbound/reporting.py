@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby
@@ -12,14 +11,14 @@ from operator import is_
 
 import xxhash
 
-from crdtsync.hub import codec
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.core.pages import Arrival, Finding, Origin, Outcome
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.arrivals import TEXT_MAX
 from crdtsync.hub.inbound.express import FlowCounts, Taken
 from crdtsync.hub.logs.event_log import PAYLOAD_BYTES_MAX, Entry
-from crdtsync.hub.pages import Arrival, Finding, Origin, Outcome
 from crdtsync.hub.partitions.layout import personal_resources
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import codec
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -86,7 +85,7 @@ class Reporter:
                 if number:
                     stats.count(flow, "in", outcome, number)
             if outcomes.get("applied") and not origin.baseline and not origin.attempts:
-                stats.latency(flow, "apply", [time.time() - origin.received], outcomes["applied"])
+                stats.latency(flow, "apply", [self._pipeline.clock.time() - origin.received], outcomes["applied"])
                 if origin.kind != "poll":  # a poll's overlap brings old events
                     stats.latency(flow, "detect", delays)
         if summaries is not findings:

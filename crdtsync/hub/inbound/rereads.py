@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import time
-
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.core.pages import Origin, chunks
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.pages import Origin, chunks
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.records.posted import REREADS
 
 FETCHED_AT_ONCE = 50
@@ -25,6 +23,6 @@ def read_again(pipeline: Pipeline, system: str, intake: Intake, connector: Conne
                 check_events(events, "fetch")
                 for event in events:
                     event.current = True
-                intake.apply(events, Origin("poll", time.time(), name))
+                intake.apply(events, Origin("poll", pipeline.clock.time(), name))
         with pipeline.lock:  # a request that was made again meanwhile needs a later read
             rows.delete_all([prefix + id for id, request in requests if rows.get(prefix + id) == request])

@@ -1,9 +1,8 @@
-"""Reads one system: its stream, its polls, its inbox and its backfills, each in a thread of its own."""
+"""Reads one system: its stream, its polls, its inbox and its backfills, each as a task of its own."""
 
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
@@ -11,6 +10,8 @@ from functools import partial
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.collected import CollectedReader
 from crdtsync.hub.inbound.gaps import FAILING_SECONDS_MAX
@@ -20,14 +21,15 @@ from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.inbound.remapping import remap_links
 from crdtsync.hub.inbound.streams import PageReader, Poller
 from crdtsync.hub.logs import verifications
-from crdtsync.hub.pages import Origin
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.fetchers import is_shared
 from crdtsync.hub.partitions.layout import partitioned_readers
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
+
+PREPARE_LOOK = 0.005  # s
 
 
 class Source:
@@ -51,7 +53,7 @@ class Source:
         self._intake.request_poll = self._poller.request
         inbox = InboxReader(pipeline, system, self._intake, self._backfills, self._poller)
         self._preparing, self._ready = threading.Lock(), False
-        self._started = time.time()
+        self._started = pipeline.clock.time()
         jobs = {"stream": self._pages.stream, "poll": self._poller.run, "scan": self._backfill, "inbox": inbox.drain}
         flows = [*self._flows, *passed_on]
         self.workers = {
@@ -95,31 +97,41 @@ class Source:
     def _may_have_unseen_gap(self, reader: Route) -> bool:
         """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
         stream = self.workers.get("stream")
-        if stream and self._pages.is_failing(stream) and time.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
+        if (
+            stream
+            and self._pages.is_failing(stream)
+            and self._pipeline.clock.time() < stream.succeeded_at + FAILING_SECONDS_MAX
+        ):
             return True
-        interrupted = self._pipeline.unanswered_at.get(reader.link_prefix, 0)
+        interrupted = self._pipeline.in_flight.unanswered_at(reader.link_prefix)
         return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
 
     def take_fetched(self, flow: Flow, events: list[Event]) -> None:
         for event in events:
             event.current = True
-        self._intake.apply(self.gaps.screen(events), Origin("poll", time.time(), self._reader_of(flow).flow.name))
+        self._intake.apply(
+            self.gaps.screen(events), Origin("poll", self._pipeline.clock.time(), self._reader_of(flow).flow.name)
+        )
 
-    def catch_up(self, flow: Flow, waiting: Worker) -> None:
+    def catch_up(self, flow: Flow, waiting: Worker) -> Steps[None]:
         """Return after a complete poll that began after this call, if polls bring movements of the flow's entity."""
         if self._polls_orders(flow):
-            self._poller.await_poll(self.workers["poll"], waiting, "Stock is corrected only after reading the orders")
+            yield from self._poller.await_poll(
+                self.workers["poll"], waiting, "Stock is corrected only after reading the orders"
+            )
 
     def orders_read_until(self, flow: Flow) -> float:
         """The time before which every order that has changed one of the flow's levels has been read."""
-        until = self._poller.began_at if self._polls_orders(flow) else time.time()
+        until = self._poller.began_at if self._polls_orders(flow) else self._pipeline.clock.time()
         if "stream" in self.workers:
             until = min(until, self._pages.read_until)
         return until - self._lag
 
     def read_orders_until(self, flow: Flow, moment: float) -> None:
         """Ask for a poll if one would bring `orders_read_until` to this time.  Levels that wait share their polls."""
-        if self._polls_orders(flow) and time.time() >= max(moment + self._lag, self._poller.began_at + self._lag / 10):
+        if self._polls_orders(flow) and self._pipeline.clock.time() >= max(
+            moment + self._lag, self._poller.began_at + self._lag / 10
+        ):
             self._poller.request()
 
     def _polls_orders(self, flow: Flow) -> bool:
@@ -141,10 +153,10 @@ class Source:
         """Whether the stream, if there is one, has brought every change from before a time."""
         return "stream" not in self.workers or self._pages.read_until >= moment
 
-    def poll(self, waiting: Worker) -> None:
+    def poll(self, waiting: Worker) -> Steps[None]:
         """Return after a complete poll that began after this call, if the system is polled."""
         if "poll" in self.workers:
-            self._poller.await_poll(self.workers["poll"], waiting, "The system cannot be polled")
+            yield from self._poller.await_poll(self.workers["poll"], waiting, "The system cannot be polled")
 
     def take_verified(self, flow: Flow, events: list[Event]) -> None:
         """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
@@ -159,21 +171,28 @@ class Source:
                 event.transaction = gap.transaction  # so that one undo takes all of a reload back
             elif state_time:
                 event.time = state_time
-        self._intake.apply(events, Origin("scan", time.time(), flow.name, baseline=not state_time))
+        self._intake.apply(events, Origin("scan", self._pipeline.clock.time(), flow.name, baseline=not state_time))
 
     # -- the jobs
 
-    def _when_ready(self, job: Callable[[Worker], None], worker: Worker) -> None:
-        with self._preparing:
-            if not self._ready:
-                self._prepare(worker)
+    def _when_ready(self, job: Callable[[Worker], Steps[None]], worker: Worker) -> Steps[None]:
+        """The first job that comes prepares for all."""
         if self._ready:
-            job(worker)
+            yield from job(worker)
+        elif self._preparing.acquire(blocking=False):
+            try:
+                yield from self._prepare(worker)
+            finally:
+                self._preparing.release()
+        else:
+            yield PREPARE_LOOK
 
-    def _prepare(self, worker: Worker) -> None:
+    def _prepare(self, worker: Worker) -> Steps[None]:
+        if self._ready:
+            return
         # Writes through the API come first: found beside an event, they would be dated now.
-        while self._pipeline.merging and self._pipeline.unfollowed and not worker.stopping:
-            worker.sleep(0.005)
+        while self._pipeline.merging and self._pipeline.progress.unfollowed and not worker.stopping:
+            yield PREPARE_LOOK
         for route in self._intake.routes:
             for _ in () if route.flow.movements else remap_links(self._pipeline, route):
                 if worker.stopping:
@@ -181,11 +200,11 @@ class Source:
             self._backfills.prepare(route)
         self._ready = not worker.stopping
 
-    def _backfill(self, worker: Worker) -> None:
+    def _backfill(self, worker: Worker) -> Steps[None]:
         """A backfill waits for the stream and the first poll, so that no change falls between them."""
         waiting = bool(self._pages.unstarted)
         with self._pipeline.slow_reads.reading(self._system):
-            is_idle = waiting or not self._backfills.advance(worker, self.has_read_until)
+            is_idle = waiting or not (yield from self._backfills.advance(worker, self.has_read_until))
         if is_idle:
             worker.disconnect()
-            worker.sleep(WAKE / 4 if waiting else WAKE)
+            yield WAKE / 4 if waiting else WAKE

@@ -4,24 +4,23 @@ from __future__ import annotations
 
 import dataclasses
 import logging
-import threading
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from typing import Any, Literal
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Gap, Page, Unavailable
-from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.rereads import read_again
 from crdtsync.hub.inbound.transactions import WholeTransactions
-from crdtsync.hub.pages import Origin
+from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.partitions.dispatcher import Dispatcher
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.generated_keys import note_generated_keys
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -55,20 +54,20 @@ class PageReader:
     def is_failing(self, stream: Worker) -> bool:
         return stream.failures > 0
 
-    def stream(self, worker: Worker) -> None:
+    def stream(self, worker: Worker) -> Steps[None]:
         try:
             with self._dispatcher.attached(worker) if self._dispatcher else nullcontext(True) as is_ready:
                 if is_ready:
-                    self.read("stream", worker)
+                    yield from self.read("stream", worker)
         finally:
             worker.disconnect()
-        worker.sleep(0 if worker.paused else WAKE)
+        yield 0 if worker.paused else WAKE
 
-    def poll(self, worker: Worker) -> bool:
+    def poll(self, worker: Worker) -> Steps[bool]:
         with self._pipeline.slow_reads.reading(self._system):
-            return self.read("poll", worker)
+            return (yield from self.read("poll", worker))
 
-    def read(self, method: Method, worker: Worker) -> bool:
+    def read(self, method: Method, worker: Worker) -> Steps[bool]:
         """Apply the pages of a stream or a poll.  Returns whether they came to an end."""
         keeps_pages = method == "stream" and worker.connector.counts_deliveries
         if keeps_pages and self._unstored is not None:
@@ -76,10 +75,10 @@ class PageReader:
             self._unstored = None
         position = self._begin(method, worker)
         pages = self._open(method, position, worker)
-        asked = time.time()
+        asked = self._pipeline.clock.time()
         try:
             for page in pages:
-                answered = time.time()
+                answered = self._pipeline.clock.time()
                 if worker.stopping:
                     return False
                 check_page(page, method)
@@ -102,8 +101,9 @@ class PageReader:
                 if worker.paused and not page.unfinished:
                     return False
                 if page.events:
-                    worker.yield_to_critical()
-                asked = time.time()
+                    yield from worker.yield_to_critical()
+                yield 0
+                asked = self._pipeline.clock.time()
         finally:
             if hasattr(pages, "close"):
                 pages.close()
@@ -137,7 +137,7 @@ class PageReader:
         if page.events and (events := self._intake.gaps.screen(page.events)) is not page.events:
             page = dataclasses.replace(page, events=events)
         key, moved = self._position_key(method), page.position is not None and page.position != position
-        origin, rows = Origin(method, time.time()), {key: page.position} if moved else None
+        origin, rows = Origin(method, self._pipeline.clock.time()), {key: page.position} if moved else None
         if method == "stream" and self._transactions is not None:
             self._transactions.apply(page, origin, rows)
         elif page.events or moved:
@@ -192,38 +192,34 @@ class Poller:
 
     def __init__(self, reader: PageReader, interval: float) -> None:
         self._reader, self._interval = reader, interval
-        self._changed = threading.Condition()
-        self._wanted = False
+        self._wanted, self._finished = Signal(), Signal()
         self._began = self._due = 0.0  # when the last complete poll began, and when the next is due
         self.began_at = 0.0  # the first of those, in seconds since 1970
 
-    def run(self, worker: Worker) -> None:
-        with self._changed:
-            now = time.monotonic()
-            due = min(self._due, self._began + POLL_SPACING) if self._wanted else self._due
-            if now < due and not worker.failures:
-                self._changed.wait(min(WAKE, due - now))
-                return
-            self._wanted = False
-        began_at = time.time()
-        if self._reader.poll(worker):
-            with self._changed:
-                self.began_at = began_at
-                self._began, self._due = now, time.monotonic() + self._interval
-                self._changed.notify_all()
+    def run(self, worker: Worker) -> Steps[None]:
+        now, is_wanted = worker.clock.monotonic(), self._wanted.is_set
+        due = min(self._due, self._began + POLL_SPACING) if is_wanted else self._due
+        if now < due and not worker.failures:
+            yield min(WAKE, due - now) if is_wanted else Wait(self._wanted, min(WAKE, due - now))
+            return
+        self._wanted.clear()
+        began_at = worker.clock.time()
+        if (yield from self._reader.poll(worker)):
+            self.began_at = began_at
+            self._began, self._due = now, worker.clock.monotonic() + self._interval
+            finished, self._finished = self._finished, Signal()
+            finished.set()
 
     def request(self) -> None:
         """Have a poll begin soon."""
-        with self._changed:
-            self._wanted = True
-            self._changed.notify_all()
+        self._wanted.set()
 
-    def await_poll(self, polling: Worker, waiting: Worker, purpose: str) -> None:
+    def await_poll(self, polling: Worker, waiting: Worker, purpose: str) -> Steps[None]:
         """Return after a complete poll that began after this call.  Raises Unavailable if polls fail or are paused."""
-        with self._changed:
-            asked, failures = time.monotonic(), polling.failures
-            self.request()
-            while self._began < asked and not waiting.stopping and not waiting.paused:
-                if polling.failures > failures or polling.state == "paused":
-                    raise Unavailable(f"{purpose}: {polling.error or 'paused'}")
-                self._changed.wait(WAKE)
+        asked, failures, finished = waiting.clock.monotonic(), polling.failures, self._finished
+        self.request()
+        while self._began < asked and not waiting.stopping and not waiting.paused:
+            if polling.failures > failures or polling.state == "paused":
+                raise Unavailable(f"{purpose}: {polling.error or 'paused'}")
+            yield Wait(finished, WAKE)
+            finished = self._finished

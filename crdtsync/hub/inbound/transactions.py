@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.connector import Event, Page
+from crdtsync.hub.core.pages import Origin
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake, Rows
-from crdtsync.hub.pages import Origin
-from crdtsync.hub.pipeline import Pipeline
 
 ONE_BATCH_EVENTS = 20  # the store takes so many in one batch, which a kill cannot divide
 

@@ -9,14 +9,16 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import parse_qsl
 
-from crdtsync import content_coding, errors, threads
-from crdtsync.asgi import Message, Receive, Send
-from crdtsync.hub import jsontext
+from crdtsync import errors
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Connector, Receipt, Request
-from crdtsync.hub.connector_faults import ConnectorBug, check_receipt, describe
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.connector_faults import ConnectorBug, check_receipt, describe
 from crdtsync.hub.logs import queues
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.listener import content_coding
+from crdtsync.listener.asgi import Message, Receive, Send
+from crdtsync.support import threads
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -61,8 +63,8 @@ class Inbox:
                 await asyncio.get_running_loop().run_in_executor(self._pool, self._pipeline.state.node.sync)
             except Exception as error:
                 failure = error
-            before, self._cpu = self._cpu, time.thread_time()
-            self._pipeline.receiving_cpu += self._cpu - before
+            before, self._cpu = self._cpu, self._pipeline.clock.processor_time()
+            self._pipeline.backpressure.receiving_cpu += self._cpu - before
             for *_, done in group:
                 if not done.done():
                     done.set_exception(failure) if failure else done.set_result(None)
@@ -70,8 +72,8 @@ class Inbox:
 
     async def _gather(self) -> None:
         """Let the requests that have already arrived join the group.  A sync costs as much as ten of them."""
-        size, deadline = 0, time.monotonic() + GATHER_SECONDS
-        while size < len(self._waiting) and time.monotonic() < deadline:
+        size, deadline = 0, self._pipeline.clock.monotonic() + GATHER_SECONDS
+        while size < len(self._waiting) and self._pipeline.clock.monotonic() < deadline:
             size = len(self._waiting)
             for _ in range(2):  # one turn of the loop reads a request, and the next one starts its task
                 await asyncio.sleep(0)
@@ -81,7 +83,9 @@ class Inbox:
         for system, packed, _, _ in group:
             events.setdefault(system, []).extend(packed)
         for system, packed in events.items():
-            queues.put_events(store, system, packed, self._pipeline.cipher_for(system), received=time.time())
+            queues.put_events(
+                store, system, packed, self._pipeline.cipher_for(system), received=self._pipeline.clock.time()
+            )
         for system in {system for system, _, poll, _ in group if poll}:
             queues.put(store, queues.inbox(system), {"poll": True})
 
@@ -181,7 +185,7 @@ class WebhookApp:
                 return _refusal(413, f"The request has {count:,} events; inbox_max is {most:,}. Send fewer at a time.")
             for event in receipt.events:
                 if event.time is None:  # its only order is that of arrival
-                    event.time = self._last_time = max(time.time(), self._last_time + 1e-6)
+                    event.time = self._last_time = max(self._pipeline.clock.time(), self._last_time + 1e-6)
             tracing = self._pipeline.spans
             spans = tracing.request(system, request.headers, receipt.events) if tracing else None
             packed = spans.packed() if spans else [queues.pack_event(event) for event in receipt.events]

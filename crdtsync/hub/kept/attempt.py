@@ -20,22 +20,22 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Result, Write
 from crdtsync.hub.connectors.sql import columns_in
+from crdtsync.hub.core.pages import chunks
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.kept import pages
 from crdtsync.hub.kept.jobs import Job, Outcome
 from crdtsync.hub.kept.pages import Cascaded, Page, Row
 from crdtsync.hub.kept.records import has_values, published, wanted_data, writers_by_table
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.logs import dead_letters, queues
 from crdtsync.hub.logs.undo_log import Skipped
-from crdtsync.hub.pages import chunks
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.whole_rows import WholeRow
+from crdtsync.hub.store import codec, state
 
 CALL_BYTES = 16 << 20  # of the contents in one call of `put_back`
 CHANGED_SINCE = "its row in {system} has been changed since"
@@ -143,7 +143,10 @@ class Attempt:
         later = None if step.route is None or step.route.two_way else wanted_data(step.route, record)
         if all(found.data.get(name) == row.data.get(name) for name in names):
             step.content = None
-        elif not (has_values(found.data, row.written, at) or (later and has_values(found.data, later, at))):
+        elif not (
+            has_values(found.data, row.written, at, self._store.clock.time())
+            or (later and has_values(found.data, later, at, self._store.clock.time()))
+        ):
             return self._skip(row.key, CHANGED_SINCE.format(system=self._page.system))
         elif self._connector.can("part_of"):
             step.content = self._connector.part_of(row.content, names, if_blank=False)

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Iterator
 
 from msgspec.structs import replace
 
-from crdtsync.hub import codec
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kept import pages
 from crdtsync.hub.kept.pages import Cascaded, Name, Page, Parts, Row
 from crdtsync.hub.kept.records import published
 from crdtsync.hub.logs import change_starts
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import codec
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -6,17 +6,16 @@ the same batch.  The structs are stored as lists of their fields, so only append
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec import Struct
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.kept.pages import Name
 from crdtsync.hub.logs import undo_log
 from crdtsync.hub.logs.undo_log import Skipped
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 
 JOBS = "put-back/"  # + digest of system/undo/`Name`: the keys
 OUTCOMES = "put-back-done/"  # + undo/digest of system: an `Outcome`
@@ -77,7 +76,7 @@ def finish(store: State, job: Job, outcome: Outcome) -> None:
     key = f"{OUTCOMES}{job.undo}/{job.system}"
     total = _sum(store.logs.packed("", [key]))
     total.add(outcome)
-    total.time = time.time()
+    total.time = store.clock.time()
     with store.logs.bucket.batch():
         store.logs.put(key, total)
         store.logs.delete(job.key)

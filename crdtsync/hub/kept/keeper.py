@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -11,18 +10,18 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_128_intdigest
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Write
+from crdtsync.hub.core.pages import Invalid, chunks
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.claims import table_id
 from crdtsync.hub.gate.policy import Cause
 from crdtsync.hub.kept import erasure, jobs, pages
 from crdtsync.hub.kept.pages import Cascaded, Entry, Name, Page, Parts, Row
 from crdtsync.hub.kept.records import has_values, writers_by_table
-from crdtsync.hub.pages import Invalid, chunks
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.whole_rows import CascadedRows, WholeRow
+from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
+from crdtsync.hub.store import codec, state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -87,7 +86,7 @@ class Keeper:
 
     def _repeated(self, digests: dict[int, str]) -> set[str]:
         """The keys of the rows that were kept a moment ago, as they are."""
-        while self._recent and self._recent[0].name.time < time.time() - BREAK_SECONDS:
+        while self._recent and self._recent[0].name.time < self._pipeline.clock.time() - BREAK_SECONDS:
             self._recent.popleft()
         repeated: set[str] = set()
         for name, keys in self._recent:
@@ -97,14 +96,14 @@ class Keeper:
 
     def _id(self, cause: Cause) -> str:
         id, last = self._ids.get(cause, ("", 0.0))
-        if time.time() > last + BREAK_SECONDS:
-            id = pages.ID_PREFIX + state.digest(state.unique_id())[:10]
+        if self._pipeline.clock.time() > last + BREAK_SECONDS:
+            id = pages.ID_PREFIX + state.digest(self._pipeline.clock.unique_id())[:10]
             if cause not in pages.FOLLOWING:
                 share = self._flow.own_keys
                 command = f"crdtsync hub undo {id}" + (f" --partition {share.number}" if share else "")
                 text = "%s overwrites or deletes rows in %s (%s), and keeps them. To put them back: %s"
                 log.warning(text, self._flow.name, self._flow.system, cause, command)
-        self._ids[cause] = (id, time.time())
+        self._ids[cause] = (id, self._pipeline.clock.time())
         return id
 
     def _cascades(self, connector: Connector, doomed: Doomed, page: Page, parts: Parts) -> Iterator[bytes]:
@@ -163,7 +162,8 @@ class Keeper:
             absent = [row for row, found in zip(rows, present, strict=True) if found is None]
             if self._route.two_way and connector.can("part_of"):
                 # The hub reads the row like anybody's, so other values in it would compete with those of the undo.
-                absent = [row for row in absent if has_values(row.data, by_key[row.key].data, time.time())]
+                now = self._pipeline.clock.time()
+                absent = [row for row in absent if has_values(row.data, by_key[row.key].data, now, now)]
             results = connector.put_back(self._flow, [row.content for row in absent]) if absent else []
             for row, result in zip(absent, results, strict=True):
                 if result.status == "ok":

@@ -14,12 +14,12 @@ import msgspec
 import zstandard
 from msgspec import Struct
 
-from crdtsync.hub import codec, state
+from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.gate.policy import Cause
-from crdtsync.hub.pages import chunks
-from crdtsync.hub.pieces import Pieces, Reference
-from crdtsync.hub.pii import Cipher, is_sealed
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec
+from crdtsync.hub.store.pieces import Pieces, Reference
+from crdtsync.hub.store.pii import Cipher, is_sealed
+from crdtsync.hub.store.state import State
 
 T = TypeVar("T")
 
@@ -36,7 +36,7 @@ class Name(NamedTuple):
     """Of a page.  Retention and selection need not read a page to know this much of it."""
 
     table: str  # the flow's `table_id`
-    stamp: str  # a `state.unique_id`
+    stamp: str  # a `Clock.unique_id`
     follows: bool  # its deletions follow their records
     size: int  # bytes, with its pieces
 
@@ -136,7 +136,7 @@ class Parts:
             self._inline += len(part)
             return part
         packed = codec.pack(part)
-        reference = Reference.unique(packed)
+        reference = Reference.unique(packed, self._pieces.clock)
         self._pieces.write(reference, packed)
         self.in_pieces += reference.size
         return reference.text(encrypted=self._cipher is not None)
@@ -154,7 +154,7 @@ def items_of(store: State, cipher: Cipher | None, parts: Iterable[Any], kind: ty
 
 def add(store: State, table: str, page: Page, in_pieces: int) -> Name:
     packed = codec.pack(page)
-    name = Name(table, state.unique_id(), page.cause in FOLLOWING, len(packed) + in_pieces)
+    name = Name(table, store.clock.unique_id(), page.cause in FOLLOWING, len(packed) + in_pieces)
     store.logs.bucket.lwwregister(f"{PAGES}{name}").set(packed)
     return name
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.claims import table_id
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 
 def writers_by_table(pipeline: Pipeline, system: str) -> dict[str, Route]:
@@ -39,13 +39,13 @@ def wanted_data(route: Route | None, record: Published) -> dict[str, Any] | None
         return None
 
 
-def has_values(found: Mapping[str, Any], written: Mapping[str, Any], at: float) -> bool:
+def has_values(found: Mapping[str, Any], written: Mapping[str, Any], at: float, now: float) -> bool:
     """Whether a row is as a write at that time has left it.  A write can have only a part of a nested object."""
     for name, value in written.items():
         present = found.get(name)
         if isinstance(value, dict) and isinstance(present, dict):
-            if not has_values(present, value, at):
+            if not has_values(present, value, at, now):
                 return False
-        elif not (same(present, value) or is_stored_form(present, value) or is_stamp(present, value, at)):
+        elif not (same(present, value) or is_stored_form(present, value) or is_stamp(present, value, at, now)):
             return False
     return True

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import logging
-import time
 from contextlib import closing
 
 from msgspec.structs import replace
 
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.kept.attempt import Attempt
@@ -17,9 +17,9 @@ from crdtsync.hub.kept.pages import Page
 from crdtsync.hub.kept.records import writers_by_table
 from crdtsync.hub.logs import undo_log
 from crdtsync.hub.logs.undo_log import Skipped
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -40,17 +40,17 @@ class Restorer:
         self._pipeline, self._store, self._system = pipeline, pipeline.state, system
         self._waiting_since: dict[Job, float] = {}
         self._put_off: set[Job] = set()  # until the others are done, which may bring a row that they lack
-        self.worker = Worker(pipeline, f"put-back/{system}", self._run, system)
+        self.worker = Worker(pipeline, f"put-back/{system}", self._run, system, lane=f"care/{system}")
 
-    def _run(self, worker: Worker) -> None:
+    def _run(self, worker: Worker) -> Steps[None]:
         waiting = sorted(jobs.waiting(self._store, self._system), key=lambda job: job.page.stamp, reverse=True)
-        for undo in {job.undo for job in waiting}:
+        for undo in dict.fromkeys(job.undo for job in waiting):
             self._advance([job for job in waiting if job.undo == undo])
         if not waiting:
             worker.disconnect()
             self._waiting_since, self._put_off = {}, set()
         worker.succeeded()
-        worker.sleep(BUSY_SECONDS if waiting else IDLE_SECONDS)
+        yield BUSY_SECONDS if waiting else IDLE_SECONDS
 
     def _advance(self, waiting: list[Job]) -> None:
         """The jobs of one undo.  Those of one table keep their order."""
@@ -79,7 +79,10 @@ class Restorer:
         connector = self.worker.connector
         if connector.can("catalogue") and connector.catalogue().table(page.resource) is None:
             return self._give_up(job, page.entity, keys, f"{self._system} has no table {page.resource} any more")
-        is_patient = time.monotonic() < self._waiting_since.setdefault(job, time.monotonic()) + PATIENCE_SECONDS
+        is_patient = (
+            self._pipeline.clock.monotonic()
+            < self._waiting_since.setdefault(job, self._pipeline.clock.monotonic()) + PATIENCE_SECONDS
+        )
         attempt = Attempt(self._pipeline, connector, flow, job, page, is_patient=is_patient)
         try:
             attempt.run(keys)

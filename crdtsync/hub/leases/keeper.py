@@ -14,9 +14,9 @@ from collections.abc import Callable, Collection, Mapping
 from msgspec.structs import replace
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connector_faults import describe
+from crdtsync.hub.kit.connector_faults import describe
+from crdtsync.hub.kit.terms import Term, token_after
 from crdtsync.hub.leases.coordinator import Coordinator, Lease, Session, View
-from crdtsync.hub.terms import Term, token_after
 
 log = logging.getLogger("crdtsync.hub")
 

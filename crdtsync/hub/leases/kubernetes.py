@@ -21,7 +21,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.leases.api import CONFLICT, NOT_FOUND, Answer, Api
 from crdtsync.hub.leases.coordinator import Lease, NameInUse, Session, View
 from crdtsync.hub.spec import Leases
-from crdtsync.hub.state import digest
+from crdtsync.hub.store.state import digest
 
 SESSION, ROLE, LEASE = "crdtsync/session", "crdtsync/role", "crdtsync/lease"  # annotations
 

@@ -17,7 +17,7 @@ from crdtsync.hub.leases.coordinator import Coordinator
 from crdtsync.hub.leases.etcd import WITHOUT_GATEWAY, Etcd
 from crdtsync.hub.leases.kubernetes import Kubernetes
 from crdtsync.hub.spec import HubConfig, Leases, Settings
-from crdtsync.hub.state import short_digest
+from crdtsync.hub.store.state import short_digest
 
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")

@@ -13,7 +13,6 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from crdtsync.hub import codec
 from crdtsync.hub.links.edit import (
     ACCUMULATING,
     EXISTS,
@@ -33,7 +32,8 @@ from crdtsync.hub.links.edit import (
 )
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.snapshots import History, OwnWrite, Summary
-from crdtsync.hub.state import FORMAT, ROW_BYTES_MAX
+from crdtsync.hub.store import codec
+from crdtsync.hub.store.state import FORMAT, ROW_BYTES_MAX
 
 
 class Written(Struct, array_like=True, gc=False):

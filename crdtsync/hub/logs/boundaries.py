@@ -9,15 +9,14 @@ Sources that write to the same entities share their spans.  Other sources never 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from crdtsync.hub import state
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 OPEN = state.ROOT + "open-spans/"  # + system: an `OpenSpan`
 
@@ -49,6 +48,7 @@ class Boundaries:
     """Use it under the pipeline's lock."""
 
     def __init__(self, store: State, flows: Iterable[Flow]) -> None:
+        self._clock = store.clock
         self._rows, self._circles = store.rows, _circles(flows)
         self._open: dict[str, float] = {}  # by system, when its span began
         self._last = 0.0
@@ -62,7 +62,7 @@ class Boundaries:
 
     def now(self) -> float:
         """The time, but always later than before."""
-        self._last = max(time.time(), self._last + 1e-6)
+        self._last = max(self._clock.time(), self._last + 1e-6)
         return self._last
 
     def stamp(self, entity: str, step: float) -> Stamp:

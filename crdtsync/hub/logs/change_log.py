@@ -13,7 +13,6 @@ import heapq
 import itertools
 import math
 import re
-import time
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from functools import cache, partial
 from typing import Any, Literal, NamedTuple
@@ -22,10 +21,10 @@ import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.links.edit import Time
 from crdtsync.hub.logs.boundaries import Stamp
-from crdtsync.hub.state import ROW_BYTES_MAX, State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
 ROW_OVERHEAD = 200  # bytes that the store needs for a row beside its value, roughly
 COMPRESSION_LEVEL = 1
@@ -295,16 +294,16 @@ class ChangeLog:
             packed = list(map(_without_values, packed))
         end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
         for count, compressed in _fitting(packed):
-            page = LogPage(time.time(), count, end.size, compressed, stamp)
+            page = LogPage(self._store.clock.time(), count, end.size, compressed, stamp)
             rows[_page_key(entity, segment, end.count)] = codec.pack(page)
             end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
         rows[ends_prefix(entity) + segment] = codec.pack(end)
         if any(type(change) is Change and change.kind == "rename" for change in changes):
-            rows[RENAMED + entity] = codec.pack(state.unique_id())
+            rows[RENAMED + entity] = codec.pack(self._store.clock.unique_id())
         return rows
 
     def _new_segment(self, entity: str) -> str:
-        id = state.unique_id()
+        id = self._store.clock.unique_id()
         if (last := max(self.ends(entity), default="").partition("-")[0]) >= id:  # another clock was ahead
             id = f"{int(last, 16) + 1:0{len(last)}x}"
         return id + self._node_suffix()
@@ -371,7 +370,7 @@ class ChangeLog:
     def start_anew(self, entities: Iterable[str]) -> None:
         """Note that earlier changes are missing, as are those from before the state had format 2."""
         for entity in entities:
-            self._store.rows.put(STARTS + entity, time.time())
+            self._store.rows.put(STARTS + entity, self._store.clock.time())
 
     def drop_if_empty(self, entity: str, segment: str, end: SegmentEnd) -> None:
         """Forget a segment whose pages are all removed, if it still ends where its readers are."""

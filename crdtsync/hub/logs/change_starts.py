@@ -11,10 +11,10 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from crdtsync.durations import parse_duration
-from crdtsync.hub import state
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+from crdtsync.settings.durations import parse_duration
 
 STARTS = state.ROOT + "flow-starts/"  # + flow
 ERASURES = state.ROOT + "erasures/"  # + entity: an id that changes with each, so that flows drop what they have read

@@ -17,14 +17,14 @@ import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
-from crdtsync.hub.state import ROW_BYTES_MAX, State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
 HEADS = state.ROOT + "copies/heads/"  # + node
 PAGES = state.ROOT + "copies/pages/"  # + node/id/number, and SETTLED
 SETTLED = "s"  # ends the key of a page that may have settled rows with several links
 COMPRESSION_LEVEL = 1
-TIME_DIGITS = 13  # with which a `state.unique_id` starts
+TIME_DIGITS = 13  # with which a `Clock.unique_id` starts
 
 Head = dict[str, str]
 
@@ -107,7 +107,7 @@ class Copies:
         self._store.rows.put(HEADS + self._me, self.head)
 
     def _next_id(self) -> str:
-        id, last = state.unique_id(), self.head.get(self._me, "")
+        id, last = self._store.clock.unique_id(), self.head.get(self._me, "")
         return id if id > last else f"{int(last, 16) + 1:0{len(last)}x}"  # the clock has gone back
 
     # -- pages

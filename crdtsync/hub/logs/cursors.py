@@ -5,14 +5,13 @@ A flow without a cursor follows the records' rows through the store's change fee
 
 from __future__ import annotations
 
-import time
 from typing import NamedTuple
 
 from msgspec import Struct
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 
 
 class Position(Struct, array_like=True, frozen=True):
@@ -66,9 +65,9 @@ def may_lack(store: State, cursor: Cursor, version: int) -> bool:
 
 
 def lag(store: State, cursor: Cursor) -> Lag:
-    log, changes, oldest = ChangeLog(store), 0, time.time()
+    log, changes, oldest = ChangeLog(store), 0, store.clock.time()
     for segment, end in log.ends(cursor.entity).items():
         if unread := cursor.unread(segment, end):
             page = log.page(cursor.entity, segment, cursor.position(segment).page)
             changes, oldest = changes + unread, min(oldest, page.committed if page else 0)
-    return Lag(changes, max(time.time() - max(oldest, cursor.committed), 0) if changes else 0)
+    return Lag(changes, max(store.clock.time() - max(oldest, cursor.committed), 0) if changes else 0)

@@ -9,17 +9,16 @@ A flow that delivers every change adds `change`, which a replay sends, or `lost`
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
 
 
-def letter(id: str, kind: str, system: str, flow: Flow | None, **details: Any) -> dict[str, Any]:
+def letter(id: str, now: float, kind: str, system: str, flow: Flow | None, **details: Any) -> dict[str, Any]:
     return {
         "id": id, "kind": kind, "system": system, "flow": flow.name if flow else "",
-        "entity": flow.entity if flow else "", "key": "", "reason": "", "attempts": 1, "time": time.time(),
+        "entity": flow.entity if flow else "", "key": "", "reason": "", "attempts": 1, "time": now,
         "correlation": "", "waits_for": "", "payload": None, **details,
     }  # fmt: skip
 

@@ -6,15 +6,14 @@ One row holds the entries of a page, because rows are what the store charges for
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator
 from itertools import compress
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 
 DAY = 86_400
 END_OF_TIME = 1 << 52  # microseconds
@@ -40,18 +39,19 @@ def logged_at(key: str) -> float:
 
 class EventLog:
     def __init__(self, store: State, ids_kept: float = 2 * DAY) -> None:
+        self._clock = store.clock
         self._logs, self._days = store.logs, math.ceil(ids_kept / DAY)
 
     def seen(self, system: str, ids: list[str]) -> set[str]:
         """Those of the ids that are remembered."""
-        names, today, found = [state.digest(system, id) for id in ids], int(time.time() // DAY), set[str]()
+        names, today, found = [state.digest(system, id) for id in ids], int(self._clock.time() // DAY), set[str]()
         for age in range(self._days + 1 if ids else 0):
             found.update(compress(ids, self._logs.packed(f"{state.EVENT_IDS}{today - age}/", names)))
         return found
 
     def append(self, system: str, received: float, entries: list[bytes], ids: list[str]) -> None:
         """Log packed entries and remember ids.  Call it after the events' effects are stored."""
-        prefix = f"{state.EVENT_IDS}{int(time.time() // DAY)}/"
+        prefix = f"{state.EVENT_IDS}{int(self._clock.time() // DAY)}/"
         for start in range(0, len(ids), 5000):
             keys = [prefix + state.digest(system, id) for id in ids[start : start + 5000]]
             self._logs.bucket.set_many(keys, [True] * len(keys))
@@ -64,8 +64,8 @@ class EventLog:
             self._write(system, received, entries[: len(entries) // 2])
             self._write(system, received, entries[len(entries) // 2 :])
             return
-        stamp = END_OF_TIME - time.time_ns() // 1000
-        key = f"{state.EVENTS}{stamp:013x}-{state.unique_id()[13:]}-{len(entries)}"
+        stamp = END_OF_TIME - int(self._clock.time() * 1e6)
+        key = f"{state.EVENTS}{stamp:013x}-{self._clock.unique_id()[13:]}-{len(entries)}"
         self._logs.bucket.lwwregister(key).set(packed)
 
     def pages(self) -> Iterator[tuple[str, str, float, list[Entry]]]:
@@ -82,14 +82,14 @@ class EventLog:
 
     def trim(self, age: float, most: int) -> None:
         """Remove entries older than `age` seconds or beyond the newest `most`, and ids past their time."""
-        oldest, count, old = END_OF_TIME - (time.time() - age) * 1e6, 0, []
+        oldest, count, old = END_OF_TIME - (self._clock.time() - age) * 1e6, 0, []
         for key in self._logs.bucket.keys(state.EVENTS):
             stamp, _, size = key.removeprefix(state.EVENTS).split("-")
             if count >= most or int(stamp, 16) > oldest:
                 old.append(key)
             count += int(size)
         self._logs.delete_all(old)
-        first_day = int(time.time() // DAY) - self._days
+        first_day = int(self._clock.time() // DAY) - self._days
         while (first := next(iter(self._logs.bucket.keys(state.EVENT_IDS)), None)) is not None:
             day = first.split("/")[1]
             if int(day) >= first_day:

@@ -7,12 +7,11 @@ has one also has all that its writer had stored before.
 from __future__ import annotations
 
 import math
-import time
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.spec import System
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 AWAITED_SECONDS = 60  # for which a hub that has fallen silent makes the databases keep their logs
 
@@ -32,4 +31,4 @@ def replicated_until(store: State, system: System) -> float:
     """See `Connector.replicated_until`.  A hub of release 0.2 does not say what it has seen, and is not waited for."""
     beats = [beat for beat in standbys(store, system) if not beat["stopped"]]
     seen = [beat.get("seen", {}).get(store.node.name, -math.inf) for beat in beats]
-    return min((moment for moment in seen if moment > time.time() - AWAITED_SECONDS), default=math.inf)
+    return min((moment for moment in seen if moment > store.clock.time() - AWAITED_SECONDS), default=math.inf)

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import itertools
 import threading
-import time
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.logs.stats import BOUNDS, Histogram, Stats, Totals
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 LAST_MINUTE = 0xFFFFFFFF
 ERRORS = ("quarantined", "dead")  # outcomes that leave a dead letter
@@ -25,19 +24,20 @@ class Recorder:
     """Stores what `stats` has counted since the last call under the current minute."""
 
     def __init__(self, store: State, stats: Stats) -> None:
+        self._clock = store.clock
         self._logs, self._stats, self._lock = store.logs, stats, threading.Lock()
         self._key, self._minute = "", -1
         self._before = self._stored = Totals()  # at the start of the row, and at its last write
 
     def record(self, now: float | None = None) -> None:
-        minute = int((time.time() if now is None else now) // 60)
+        minute = int((self._clock.time() if now is None else now) // 60)
         with self._lock:
             totals = self._stats.totals()
             totals.webhooks.clear()
             if totals == self._stored:
                 return
             if minute != self._minute:
-                self._key = f"{state.METRICS}{LAST_MINUTE - minute:08x}/{state.unique_id()}"
+                self._key = f"{state.METRICS}{LAST_MINUTE - minute:08x}/{self._clock.unique_id()}"
                 self._minute, self._before = minute, self._stored
             self._logs.put(self._key, _difference(totals, self._before))
             self._stored = totals

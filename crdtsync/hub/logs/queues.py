@@ -15,11 +15,12 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 from typing import Any
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Event
-from crdtsync.hub.pieces import Missing, Pieces, Reference
-from crdtsync.hub.pii import Cipher, is_sealed
-from crdtsync.hub.state import ROW_BYTES_MAX, State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pieces import Missing, Pieces, Reference
+from crdtsync.hub.store.pii import Cipher, is_sealed
+from crdtsync.hub.store.state import ROW_BYTES_MAX, State
+from crdtsync.hub.tasks.steps import Signal
 
 MERGE = "merge"
 ENTRY_BYTES = 200_000
@@ -67,7 +68,7 @@ def seal_events(store: State, packed: list[bytes], cipher: Cipher | None, record
     if not needs_pieces(store, packed):
         return sealed
     content = codec.pack(sealed)
-    reference = Reference.unique(content)
+    reference = Reference.unique(content, store.clock)
     Pieces(store.logs, store.writer).write(reference, content, record)
     return reference.text(encrypted=cipher is not None)
 
@@ -99,7 +100,7 @@ def outbox(flow: str) -> str:
 
 def put(store: State, queue: str, entry: dict[str, Any], size: int = 1) -> None:
     """Append an entry that counts as `size` in the queue's depth."""
-    store.logs.put(f"{state.QUEUES}{queue}/{state.unique_id()}-{size}", entry)
+    store.logs.put(f"{state.QUEUES}{queue}/{store.clock.unique_id()}-{size}", entry)
 
 
 def put_events(store: State, system: str, packed: Sequence[bytes], cipher: Cipher | None, **entry: Any) -> None:
@@ -120,18 +121,20 @@ def depth(store: State, queue: str) -> int:
 class Reader:
     """Takes the entries of one queue.  An entry stays until it is `done`, so it is read at least once."""
 
-    def __init__(self, store: State, queue: str) -> None:
+    def __init__(self, store: State, queue: str, arrived: Signal | None = None) -> None:
+        """The signal `arrived` is set when the queue changes."""
         self._logs, self._prefix = store.logs, f"{state.QUEUES}{queue}/"
         self._watcher = store.node.watch(self._prefix, bucket=store.log_name, values=False)
+        self._watcher.wake = arrived.set if arrived else None
         self._backlog: Iterator[str] = iter(store.logs.bucket.keys(self._prefix))
 
-    def take(self, timeout: float, size: int = 1000) -> list[tuple[str, dict[str, Any]]]:
-        """(key, entry) of entries of about `size` in all, oldest first.  Waits up to `timeout` for the first."""
+    def take(self, size: int = 1000) -> list[tuple[str, dict[str, Any]]]:
+        """(key, entry) of entries of about `size` in all, oldest first."""
         keys: set[str] = set()
         while size > 0:
             key = next(self._backlog, None)
             if key is None:
-                change = self._watcher.next(timeout=0 if keys else timeout)
+                change = self._watcher.next(timeout=0) if self._watcher.ready else None
                 if change is None:
                     break
                 if change.deleted:

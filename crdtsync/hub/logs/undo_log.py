@@ -12,9 +12,9 @@ from typing import Any, Literal
 import zstandard
 from msgspec import Struct
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.links.edit import Time
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 
 REQUESTS = state.ROOT + "undos/"  # + id
 OUTCOMES = state.ROOT + "undone/"  # + id

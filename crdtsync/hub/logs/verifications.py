@@ -5,15 +5,14 @@ Both are stored as dicts, by the name of the flow.  Of the two flows of a two-wa
 
 from __future__ import annotations
 
-import time
 from typing import Literal
 
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub import state
 from crdtsync.hub.gate.policy import Cause
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 # See `Gap`.  `held`: the hub has held deletions back.
 GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
@@ -79,11 +78,11 @@ def note_gap(
     state_time: float = 0,
 ) -> None:
     """In a running hub, hold the pipeline's lock.  The reason of a restore is kept, since a person has to know it."""
-    earlier = open_gap(store, flow) or OpenGap("", [], "", time.time())
+    earlier = open_gap(store, flow) or OpenGap("", [], "", store.clock.time())
     if "restored" in earlier.kinds and kind != "restored":
         reason = earlier.reason
     kinds = sorted({*earlier.kinds, kind})
-    gap = OpenGap(state.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
+    gap = OpenGap(store.clock.unique_id(), kinds, reason[:1000], earlier.since, earlier.at_takeover or at_takeover)
     gap.is_reload = earlier.is_reload or is_reload or kind == "emptied"
     gap.state_time = earlier.state_time or state_time
     store.rows.put(state.GAPS + flow, msgspec.to_builtins(gap))
@@ -104,7 +103,7 @@ def load_report(store: State, flow: str, fingerprint: str) -> Report | None:
 def begin_report(store: State, flow: str, fingerprint: str) -> Report:
     """The flow's report.  A flow that is new or has changed gets an empty one."""
     if (report := load_report(store, flow, fingerprint)) is None:
-        report = Report(fingerprint, time.time())
+        report = Report(fingerprint, store.clock.time())
         if (earlier := store.logs.get(state.VERIFIED + flow)) is not None:
             report.former = earlier.get("former", "") if earlier["has_changed"] else earlier["fingerprint"]
             report.has_changed = report.former != fingerprint  # otherwise a mistake was corrected

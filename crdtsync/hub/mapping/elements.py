@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from crdtsync.hub import expressions
-from crdtsync.hub.expressions import MISSING
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.expressions import MISSING
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Columns, Mapper
 from crdtsync.hub.spec import Flow

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from crdtsync.hub import codec
+from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX, LargeRecord, LargeValues, may_need_references
 from crdtsync.hub.mapping.values import SIMPLE, converter, plain
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pieces import MARK, Reference, has_references
-from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, location_field
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec
+from crdtsync.hub.store.pieces import MARK, Reference, has_references
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 
 class Fields:

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from crdtsync.hub import codec, state
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pieces import MARK, Pieces, Reference
-from crdtsync.hub.pii import is_sealed
+from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.spec import Entity, Field
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pieces import MARK, Pieces, Reference
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.state import State
 
 RECORD_BYTES_MAX = 128 << 10  # without its large values: the sync state holds several copies of a record in one row
 WHOLE_BYTES_MAX = 8 << 20  # with them

@@ -8,17 +8,17 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
-from crdtsync.hub import expressions
-from crdtsync.hub.expressions import MISSING
-from crdtsync.hub.json_null import as_none
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.expressions import MISSING
+from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.offers import offers_of, ruled_fields
 from crdtsync.hub.mapping.values import plain
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pieces import has_references
-from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import KEY_BYTES_MAX
+from crdtsync.hub.store.pieces import has_references
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.state import KEY_BYTES_MAX
 
 
 class Columns(NamedTuple):

@@ -21,9 +21,9 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import state
-from crdtsync.hub.pii import Cipher
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 FROM_ORDER = ""  # in place of a system, for the values with which an order has created the record
 

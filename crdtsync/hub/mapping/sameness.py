@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import math
-import time
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
-from crdtsync.hub import jsontext
-from crdtsync.hub.expressions import MISSING
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.expressions import MISSING
+from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.mapping.values import TYPES
 
 DAY = 86_400
@@ -60,12 +59,12 @@ def is_stored_form(found: Any, written: Any) -> bool:
     return False
 
 
-def is_stamp(found: Any, written: Any, changed_at: float) -> bool:
+def is_stamp(found: Any, written: Any, changed_at: float, now: float) -> bool:
     """Whether a target may have put the time of the write in place of a time, as a trigger on `updated_at` does."""
     seconds = seconds_of(found)
     if seconds is None or (written is not None and seconds_of(written) is None):
         return False
-    return changed_at - DAY <= seconds <= time.time() + DAY  # it may be a date, or a local time
+    return changed_at - DAY <= seconds <= now + DAY  # it may be a date, or a local time
 
 
 def seconds_of(value: Any) -> float | None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.hub import codec, compiled
+from crdtsync.hub.core.pages import Arrival, Invalid, Reading
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX, LargeRecord
 from crdtsync.hub.mapping.mapper import Mapper
-from crdtsync.hub.pages import Arrival, Invalid, Reading
+from crdtsync.hub.store import codec, compiled
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import ColumnReader

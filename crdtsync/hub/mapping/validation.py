@@ -11,8 +11,8 @@ from typing import Any
 
 import jsonschema_rs
 
-from crdtsync.hub import expressions
-from crdtsync.hub.pages import Invalid
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Entity
 
 

@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from crdtsync.hub.json_null import JSON_NULL, JsonNull
+from crdtsync.hub.kit.json_null import JSON_NULL, JsonNull
 from crdtsync.hub.links.edit import ordered
 from crdtsync.hub.spec import Field
 

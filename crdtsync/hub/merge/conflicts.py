@@ -7,17 +7,16 @@ level, status, closed, by, reason.  Its kind is `concurrent` (the policy decided
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.links.edit import INITIAL
 from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.merge.policies import Candidate
 from crdtsync.hub.records.merged import ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 
 def sides_of(candidates: list[Candidate]) -> list[dict[str, Any]]:
@@ -54,7 +53,7 @@ class Conflicts:
         row = self._open_row(record, name)
         since = record.merged.conflicts[name].since if row else candidates[-2:][0].time
         if row is None:
-            id = state.digest(state.unique_id())[:12]
+            id = state.digest(self.store.clock.unique_id())[:12]
             row = self._new(record, name, field, id, kind, candidates)
             row |= {"value": record.merged.values.get(name), "deadline": row["time"] + field.deadline}
         elif (row["sides"], row["kind"]) == (sides_of(candidates), kind):
@@ -75,7 +74,7 @@ class Conflicts:
     def close(self, record: Record, name: str, status: str, value: Any, *, by: str = "", reason: str = "") -> None:
         """Move the field's open conflict, if any, to the log.  `status` is `resolved` or `lapsed`."""
         if row := self._open_row(record, name):
-            outcome = {"status": status, "value": value, "closed": time.time(), "by": by, "reason": reason}
+            outcome = {"status": status, "value": value, "closed": self.store.clock.time(), "by": by, "reason": reason}
             record.rows[state.OPEN_CONFLICTS + row["id"]] = None
             record.rows[state.CLOSED_CONFLICTS + row["id"]] = row | outcome
         if record.merged.open_conflict(name):
@@ -110,7 +109,7 @@ class Conflicts:
         self._stats.conflict(record.entity, kind)
         return {
             "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": kind, "policy": field.merge,
-            "sides": sides_of(candidates), "value": None, "winner": "", "time": time.time(),
+            "sides": sides_of(candidates), "value": None, "winner": "", "time": self.store.clock.time(),
             "correlation": record.cause.correlation, "priority": field.priority, "deadline": None, "level": 0,
             "status": "open", "closed": None, "by": "", "reason": "",
         }  # fmt: skip

@@ -14,20 +14,20 @@ from collections.abc import Sequence
 from itertools import combinations
 from typing import Any, NamedTuple
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, Edit, fields_of
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.policies import Candidate
-from crdtsync.hub.pii import masked
 from crdtsync.hub.records.generated_keys import has_generated_key
 from crdtsync.hub.records.merged import WHOLE_RECORD, ConflictMark
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Field
-from crdtsync.hub.units import Seconds
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import masked
 
 KIND = "creation"
 URGENT = Field(merge="manual", deadline=Seconds(0))  # it is overdue at once, since rows that refer to it are in doubt

@@ -8,7 +8,6 @@ the ledger goes on without it, and the database keeps the level until the confli
 from __future__ import annotations
 
 import logging
-import time
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
@@ -93,4 +92,4 @@ def resolve(conflicts: Conflicts, record: Record, row: Row, value: Any, by: str,
     record.touch(())
     if value == ours["value"]:
         return None
-    return float(theirs["time"]) if value == theirs["value"] else time.time()
+    return float(theirs["time"]) if value == theirs["value"] else record.clock.time()

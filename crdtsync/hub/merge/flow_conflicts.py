@@ -16,16 +16,15 @@ The node that runs the system opens one, and carries out the decision.  The node
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Sequence
 from typing import Any, Literal
 
 import msgspec
 
-from crdtsync.hub import state
-from crdtsync.hub.effects import Effect
+from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.spec import STORE, Field, Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -50,7 +49,7 @@ def open_conflict(
     `effects` are what waits, and `why` is the policy's reason for that.  `always` says what the system's side allows
     from then on, if a person wants that.
     """
-    id, now = state.digest(state.unique_id())[:12], time.time()
+    id, now = state.digest(store.clock.unique_id())[:12], store.clock.time()
     answers = {flow.system: follow, STORE if flow.system == "hub" else "hub": keep}
     sides = [{"system": name, "value": text, "time": now} for name, text in answers.items() if text]
     row = {
@@ -100,7 +99,7 @@ def lapse(store: State, id: str, reason: str) -> None:
 
 def _close(store: State, row: Row) -> None:
     with store.bucket.batch():
-        store.rows.put(state.CLOSED_CONFLICTS + row["id"], row | {"closed": time.time()})
+        store.rows.put(state.CLOSED_CONFLICTS + row["id"], row | {"closed": store.clock.time()})
         store.rows.delete(state.OPEN_CONFLICTS + row["id"])
 
 

@@ -7,7 +7,6 @@ but its stock.
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -70,7 +69,7 @@ class Ledgers:
         moves = self._movements(work, record, name, previous, level)
         if count is not None and (name not in merged.winners or count.time > merged.time_of(name) + TICK):
             source = _source_of_count(record, name, count)
-            count = count._replace(time=count.time if count.time > INITIAL else time.time())
+            count = count._replace(time=count.time if count.time > INITIAL else record.clock.time())
             if is_plain:  # the map has just lost the value
                 ledger.count(count.value, at=count.time)
             else:
@@ -91,7 +90,9 @@ class Ledgers:
         if source is None and name in winners and (is_counted(record, name) or not has_moved):
             return
         if (at := ledger.counted_at) is not None and (name not in winners or at.timestamp() > LONG_AGO):
-            counted = min(at.timestamp(), time.time())  # a fast clock must not block the counts of other systems
+            counted = min(
+                at.timestamp(), record.clock.time()
+            )  # a fast clock must not block the counts of other systems
             winners[name], record.merged_changed = Winner(source.system if source else STORE, counted), True
 
     def open_total(self, work: Work, record: Record, name: str, plain: Any) -> str | None:
@@ -106,7 +107,7 @@ class Ledgers:
             count = count if part in self._uncounted else None
         if count is None:
             return None
-        post_count(work, record, part, count.value, now := time.time())
+        post_count(work, record, part, count.value, now := record.clock.time())
         record.merged.winners[part] = Winner(count.system, now)
         return part
 

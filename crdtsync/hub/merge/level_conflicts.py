@@ -6,13 +6,12 @@ that the flow corrects or books by itself is logged as such a conflict too, whic
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE, Flow
+from crdtsync.hub.store import state
 
 KIND = "unexplained"
 Row = dict[str, Any]
@@ -20,7 +19,7 @@ Row = dict[str, Any]
 
 def new_row(record: Record, flow: Flow, name: str, ours: int, theirs: int, cause: str, id: str = "") -> Row:
     """An open conflict, by default with a random id.  Its first side is the system's, and its second the hub's."""
-    id, now, field = (id or state.digest(state.unique_id()))[:12], time.time(), flow.fields[name]
+    id, now, field = (id or state.digest(record.clock.unique_id()))[:12], record.clock.time(), flow.fields[name]
     sides = [(flow.system, theirs), (STORE if flow.system == "hub" else "hub", ours)]
     return {
         "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": KIND, "policy": "ledger",
@@ -46,5 +45,5 @@ def resolve(work: Work, row: Row, value: Any, by: str, reason: str) -> None:
         return
     winner = next((side["system"] for side in row["sides"] if side["value"] == value), "")
     outcome = {"status": "resolved", "value": value, "winner": winner, "by": by, "reason": reason}
-    work.late[state.CLOSED_CONFLICTS + row["id"]] = row | outcome | {"closed": time.time()}
+    work.late[state.CLOSED_CONFLICTS + row["id"]] = row | outcome | {"closed": work.clock.time()}
     work.late[state.OPEN_CONFLICTS + row["id"]] = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import time
 from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -24,7 +23,7 @@ from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Winner, is_parki
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import POLICIES, STORE
-from crdtsync.hub.state import LinkInfo
+from crdtsync.hub.store.state import LinkInfo
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -288,9 +287,9 @@ class Merger:
     def resolve(self, work: Work, record: Record, name: str, value: Any, by: str, reason: str) -> None:
         """Decide a conflict with a person's value, which is typed and sealed already.  Merge the record afterwards."""
         if name != WHOLE_RECORD:
-            record.cause.time = self.overrule(work, record, name, value, time.time())
+            record.cause.time = self.overrule(work, record, name, value, work.clock.time())
         elif (values := self._creations.chosen(work, record, value)) is not None:
-            record.cause.time = time.time()
+            record.cause.time = work.clock.time()
             self._keep_row(work, record, values, record.cause.time)
         else:
             self._conflicts.refuse(record, name, f"The resolution by {by} was refused: choose one of the sides.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from crdtsync.hub import expressions
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import INITIAL, ordered, total
 from crdtsync.hub.spec import Field
 

@@ -6,12 +6,10 @@ its own, so that an undo can tell a bad change from the good one just before it.
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Container, Sequence
 from typing import Any, NamedTuple
 
-from crdtsync.hub import state
 from crdtsync.hub.links.edit import EXISTS, UNKNOWN
 from crdtsync.hub.logs.change_log import Change, ChangeKind, Movement
 from crdtsync.hub.merge.ledgers import LevelChange
@@ -32,9 +30,9 @@ class Earlier(NamedTuple):
 def publish(record: Record, earlier: Earlier | None, levels: Sequence[LevelChange] = ()) -> list[Change]:
     """`earlier` is None if the record did not exist.  Returns its changes, in order."""
     merged, cause = record.merged, record.cause
-    merged.version = next_version(merged.version)
-    merged.time = cause.time or time.time()
-    merged.correlation = cause.correlation or _remote_correlation(record) or state.unique_id()[5:]
+    merged.version = next_version(merged.version, record.clock.time())
+    merged.time = cause.time or record.clock.time()
+    merged.correlation = cause.correlation or _remote_correlation(record) or record.clock.unique_id()[5:]
     record.merged_changed = True
     if merged.erased:
         return [_change(record, "erase", _source(record, EXISTS), None, None)]

@@ -11,20 +11,20 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Arrival
 from crdtsync.hub.links.edit import EXISTS, NEVER, Edit, Rules
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import cursors, dead_letters
 from crdtsync.hub.logs.change_log import Change, ChangeKind
-from crdtsync.hub.pages import Arrival
-from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.departures import Departure, note_departure
 from crdtsync.hub.records.merged import PARKING, Merged, Moved, Winner, is_parking_key, next_version
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pii import is_sealed
 
 T = TypeVar("T", Link, Merged)
 
@@ -145,7 +145,7 @@ class Renamer:
     def _move_merged(self, work: Work, record: Record, target: Record, arrival: Arrival) -> None:
         merged, system = self._resealed(record.merged, target.key), self._source.flow.system
         former = merged.moved or Moved(record.key, merged.version, self._source.link_prefix)
-        version = next_version(max(former.version, target.merged.version))
+        version = next_version(max(former.version, target.merged.version), work.clock.time())
         merged = replace(merged, time=arrival.time, correlation=arrival.correlation, inputs={}, traces=[])
         merged.mirrored = merged.last_settled = None
         if is_parking_key(target.key):

@@ -14,8 +14,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
-from crdtsync.hub.json_null import as_none
+from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.links.edit import UNKNOWN, Rules, time_of
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.merge.merger import Merger
@@ -26,6 +25,7 @@ from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.rivals import Rival
 from crdtsync.hub.records.work import EntityWork, Work
+from crdtsync.hub.store import state
 
 NO_HISTORY = Rules({}, history=False)  # records with a link that has one are never settled, so they have no copies
 NO_LINK = Link()

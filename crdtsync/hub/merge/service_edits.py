@@ -6,16 +6,15 @@ The merged state has a copy of the values that the hub wrote to the record's map
 from __future__ import annotations
 
 import logging
-import time
 from typing import Any
 
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit.json_null import JSON_NULL
 from crdtsync.hub.links.edit import EXISTS, next_edit
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.policies import Policies
-from crdtsync.hub.pages import Invalid
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 
@@ -51,7 +50,7 @@ class ServiceEdits:
 
     def note(self, record: Record, editors: list[Editor], stored: dict[str, Any]) -> None:
         """Turn the differences between a record and its `stored` map into edits of the store."""
-        merged, when = record.merged, record.cause.stored_at or time.time()
+        merged, when = record.merged, record.cause.stored_at or record.clock.time()
         for name, value in self._differences(record, stored).items():
             old = merged.values.get(name)
             if name != EXISTS and value is not None and self._is_merge_result(merged, editors, name, value):
@@ -67,7 +66,7 @@ class ServiceEdits:
         merged, when = record.merged, record.cause.stored_at
         if merged.exists or not when or stored.keys() <= self._fields.ledgers:
             return False
-        return when + CLOCK_TOLERANCE < min(merged.deleted_at, time.time())
+        return when + CLOCK_TOLERANCE < min(merged.deleted_at, record.clock.time())
 
     def _differences(self, record: Record, stored: dict[str, Any]) -> dict[str, Any]:
         merged, ledgers = record.merged, self._fields.ledgers

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
-from crdtsync.hub import jsontext, state
+from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.gate.claims import Claims
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.dead_letters import delivery_id
 from crdtsync.hub.mapping.fields import Fields
@@ -17,12 +17,12 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
 from crdtsync.hub.operations.reading import backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pii import Cipher
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 NO_VALUE: Any = object()
@@ -39,7 +39,7 @@ def pause(store: State, name: str, *, by: str = "") -> list[str]:
     flows = hub.all_flows_named(name)
     with store.bucket.batch():  # so that a database gets no transaction for only some of its tables
         for flow in flows:
-            store.rows.put(state.PAUSED + flow.name, {"time": time.time(), "by": by})
+            store.rows.put(state.PAUSED + flow.name, {"time": store.clock.time(), "by": by})
     store.node.sync()
     for number in partitions_with(hub, name):
         in_partition(store, number, pause, name, by=by)
@@ -91,11 +91,11 @@ def backfill(store: State, name: str, direction: str = "") -> list[Row]:
 
 def _deliver_all(store: State, flow: FlowInfo) -> None:
     """One request for each batch, so that the queue is both the checkpoint and the measure of progress."""
-    started, total = time.time(), 0
+    started, total = store.clock.time(), 0
     for keys in chunks(record_keys(store, flow.entity), min(flow.batch_size, 1000)):
         deliver_again(store, flow.name, keys)
         total += len(keys)
-    store.rows.put(backfill_key(flow.name, "out"), {"id": state.unique_id(), "total": total, "started": started})
+    store.rows.put(backfill_key(flow.name, "out"), {"id": store.clock.unique_id(), "total": total, "started": started})
 
 
 def deliver_again(store: State, flow: str, keys: list[str]) -> None:
@@ -130,7 +130,7 @@ def resolve(
         _check_always(row, side)
         request["always"] = True
     queues.put(store, queues.MERGE, request)
-    until = state.unique_id()
+    until = store.clock.unique_id()
     store.node.sync()
 
     def answered() -> bool:
@@ -138,7 +138,7 @@ def resolve(
         now = views.stored_conflict(store, id)
         return now["status"] != "open" or (taken and now["reason"].startswith(REFUSAL))
 
-    done, outcome = wait_until(answered, time.monotonic() + wait), views.conflict(store, id)
+    done, outcome = wait_until(store.clock, answered, store.clock.monotonic() + wait), views.conflict(store, id)
     if done and (outcome["status"], outcome["by"]) != ("resolved", by[:200]):
         other = f"Conflict {id} was {outcome['status']} meanwhile: {outcome['reason']}"
         raise Rejected(outcome["reason"] if outcome["status"] == "open" else other)
@@ -207,7 +207,7 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
     `erased`, `pending`, `failed`, or `manual` for a system or a row that the hub does not write to.  A key that the
     hub has never seen is refused unless `unknown` is set, because a mistyped key would be blocked for good.
     """
-    hub, deadline = describe(store), time.monotonic() + wait
+    hub, deadline = describe(store), store.clock.monotonic() + wait
     if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
         return in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait)
     hub.entity(entity)
@@ -222,17 +222,17 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
         raise NotFound(f"The hub has never had {entity}:{key}.")
     queues.put(store, queues.MERGE, {"erase": key, "entity": entity})
     store.node.sync()
-    erased = wait_until(lambda: (now := merged()).erased and now.version > before, deadline)
+    erased = wait_until(store.clock, lambda: (now := merged()).erased and now.version > before, deadline)
     writers = hub.writers(entity)
     for flow in writers if erased else ():
         if not flow.two_way:  # its cursor does not say where it is, and a batch flow would wait for its schedule
             deliver_again(store, flow.name, [key])
-    until = state.unique_id()
+    until = store.clock.unique_id()
 
     def targets() -> list[Row]:
         return [_erasure(store, flow, key, until) if erased else _place(flow, "pending") for flow in writers]
 
-    wait_until(lambda: all(row["status"] != "pending" for row in targets()), deadline)
+    wait_until(store.clock, lambda: all(row["status"] != "pending" for row in targets()), deadline)
     own = {"place": "store", "flow": "", "status": "erased" if erased else "pending"}
     read = [flow for flow in hub.readers(entity) if not any(flow.links == w.links and w.two_way for w in writers)]
     return [

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from crdtsync.hub.logs import metrics
 from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations.reading import instant
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 
@@ -19,7 +18,7 @@ def activity(store: State, minutes: int = 30) -> Row:
     `recent` and `flows` sum up that minute and the one before.  A flow's `by_minute` has its count in both, so that a
     caller can derive a current rate from two readings.
     """
-    now = time.time()
+    now = store.clock.time()
     current = int(now // 60) * 60
     starts = range(current - 60 * (max(minutes, 2) - 1), current + 60, 60)
     found = dict.fromkeys(starts, Totals()) | dict(metrics.minutes(store, starts[0]))

@@ -15,10 +15,10 @@ from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
-from crdtsync.hub.identities import Identity
 from crdtsync.hub.identity import mix_ups
 from crdtsync.hub.identity.checks import identify
 from crdtsync.hub.ids.checks import problems as id_problems
+from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.leases.settings import coordinator_for
 from crdtsync.hub.spec import HubConfig
 

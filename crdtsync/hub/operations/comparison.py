@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
@@ -11,7 +10,8 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_64_digest
 
 from crdtsync.hub.connector import Connector, Event
-from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.kit.connector_faults import check_events
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.links.edit import Version
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.operations.listing import Known, Listed, Listing
@@ -20,8 +20,7 @@ from crdtsync.hub.operations.sides import Difference, Side
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spelling import plain_form
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 KEYS_AT_ONCE = 1000
 FETCHED_AT_ONCE = 50
@@ -68,7 +67,8 @@ class KeySet:
 class Comparison:
     """One pass over a flow: first `listed`, then `absent`.
 
-    `on_step` is called after each piece of work, with whether that has asked the system.
+    `on_step` is called after each piece of work, with whether that has asked the system.  The iterators yield for each
+    piece, even if it has found nothing.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Comparison:
         self.listing = Listing(store, side, connector, known)
         self._known.agreed_at = None
         self._strangers = KeySet()  # the plain forms of a target's keys that have no record
-        self.started = time.time()
+        self.started = store.clock.time()
         self.read = 0  # records that the system has
         self.keyless = 0  # of them, those without a readable key
         self.waiting: set[str] = set()  # the keys of the records with a stock level that has yet to be judged
@@ -156,8 +156,7 @@ class Comparison:
     def _absent(self) -> Iterator[list[Mismatch]]:
         self._see_skipped()
         for keys in chunks(record_keys(self._store, self.side.flow.entity), KEYS_AT_ONCE):
-            if found := self.expected(self._unlike_strangers(self._seen.absent(keys))):
-                yield found
+            yield self.expected(self._unlike_strangers(self._seen.absent(keys)))
             self._on_step(False)
 
     def _unlike_strangers(self, keys: list[str]) -> list[str]:
@@ -207,6 +206,7 @@ class Comparison:
         for page in self.listing.second_look() if gone else ():
             for key in page.keys:
                 gone.pop(key, None)
+            yield []
             self._on_step(True)
         for keys in chunks(gone, KEYS_AT_ONCE):
             yield [self._deletion(key, gone[key].version) for key in self._in_place(keys)]

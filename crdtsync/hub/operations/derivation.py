@@ -8,7 +8,7 @@ from typing import Any
 from crdtsync import errors
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.spec import Entity
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 KEYS_SHOWN = 20
 

@@ -6,13 +6,13 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.hub import state
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, Field, Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 OTHER_BUCKETS = ("~hub", state.PARTITION_BUCKETS)  # that belong to a hub in another bucket
 

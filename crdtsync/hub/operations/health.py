@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, NamedTuple
@@ -13,7 +12,7 @@ from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.stats import Histogram
 from crdtsync.hub.operations.description import Description, FlowInfo
 from crdtsync.hub.operations.reading import instant
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 FAILING = ("open", "fallback", "retrying")
@@ -75,7 +74,7 @@ def verification_of(store: State, hub: Description, flow: FlowInfo) -> Row | Non
         "state": state,
         "detail": detail,
         "last": instant(report.finished),
-        "age": None if report.finished is None else round(max(time.time() - report.finished, 0), 3),
+        "age": None if report.finished is None else round(max(store.clock.time() - report.finished, 0), 3),
         "records": report.records if has_counts else None,
         "agreed": max(1 - report.different / max(report.records, 1), 0) if has_counts else None,
         "drift": report.drift,
@@ -102,7 +101,7 @@ class Latency(NamedTuple):
 
 def latencies(store: State) -> dict[str, Latency]:
     """By flow, for those that have delivered enough lately."""
-    now = time.time()
+    now = store.clock.time()
     by_flow: dict[str, dict[int, Histogram]] = defaultdict(dict)
     for start, minute in metrics.minutes(store, now - 60 * LASTING_MINUTES):
         for (flow, stage), histogram in minute.latencies.items():

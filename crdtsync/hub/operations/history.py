@@ -18,9 +18,9 @@ from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.reading import instant, shown
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
-from crdtsync.hub.pieces import Reference
-from crdtsync.hub.pii import is_sealed
-from crdtsync.hub.state import State
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 

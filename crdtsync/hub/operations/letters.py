@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.reading import backlog, wait_until
 from crdtsync.hub.operations.views import stored_letter
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 COPY = "-copy"
@@ -71,14 +70,14 @@ def replay_stored(store: State, rows: list[Row], *, wait: float) -> list[Row]:
     """Like `replay`, for letters in their stored form."""
     hub = describe(store)
     queued = {row["id"]: requeue(store, row) for row in rows if not _obstacle(store, hub, row)}
-    until, busy = state.unique_id(), set(queued.values())
+    until, busy = store.clock.unique_id(), set(queued.values())
     store.node.sync()
 
     def drained() -> bool:
         busy.difference_update([queue for queue in busy if not backlog(store, queue, until)[0]])
         return not busy
 
-    wait_until(drained, time.monotonic() + wait)
+    wait_until(store.clock, drained, store.clock.monotonic() + wait)
     outcomes = []
     for row in rows:
         if row["id"] not in queued:

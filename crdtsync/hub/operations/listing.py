@@ -6,7 +6,6 @@ of its records have changed since.  While the change log shows that no record ha
 
 from __future__ import annotations
 
-import time
 import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -15,15 +14,15 @@ from typing import Any
 import xxhash
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Connector, Event
-from crdtsync.hub.connector_faults import check_page, check_range
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit.connector_faults import check_page, check_range
 from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.pages import Invalid
 from crdtsync.hub.partitions.keys import own_events
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 JOINED_MAX = 500  # neighbouring ranges with no more records than this become one
 
@@ -98,7 +97,7 @@ class Listing:
         return self.pages() if flow.own_keys is None else self._by_scan(replace(flow, own_keys=None))
 
     def _by_scan(self, flow: Flow) -> Iterator[Listed]:
-        asked = time.time()  # a scan may read all its pages from one snapshot
+        asked = self._store.clock.time()  # a scan may read all its pages from one snapshot
         for page in self._connector.scan(flow, None):
             check_page(page, "scan")
             self.total = self.total if page.total is None else page.total
@@ -108,7 +107,7 @@ class Listing:
         ranges[:] = _joined(ranges) or [KnownRange()]
         index, after = 0, None
         while index < len(ranges):
-            known, asked = ranges[index], time.time()
+            known, asked = ranges[index], self._store.clock.time()
             may_skip = known.agreed and (self.is_store_unchanged or self._rows_digest(known.keys) == known.rows_digest)
             checksum = known.checksum if may_skip else ""
             found = self._connector.read_range(self._side.flow, after, known.end, checksum)

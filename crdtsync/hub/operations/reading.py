@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from types import NoneType
 from typing import Any, TypeVar
 
-from crdtsync.hub import jsontext, state
-from crdtsync.hub.pages import chunks as chunks
-from crdtsync.hub.pii import MASK, masked
-from crdtsync.hub.state import State
+from crdtsync.hub.core.pages import chunks as chunks
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import MASK, masked
+from crdtsync.hub.store.state import State
+from crdtsync.support.clock import Clock
 
 T = TypeVar("T")
 YEAR_10000 = 253_402_300_800
@@ -62,18 +63,18 @@ def is_key(text: str) -> bool:
 
 
 def backlog(store: State, queue: str, until: str = "~") -> tuple[int, float | None]:
-    """(depth, time of the oldest entry) of a queue, or of its entries from before the `state.unique_id` `until`."""
+    """(depth, time of the oldest entry) of a queue, or of its entries from before the `Clock.unique_id` `until`."""
     prefix = f"{state.QUEUES}{queue}/"
     names = [name for key in store.logs.bucket.keys(prefix) if (name := key[len(prefix) :]) < until]
     return sum(int(name.rpartition("-")[2]) for name in names), int(names[0][:13], 16) / 1e6 if names else None
 
 
-def wait_until(condition: Callable[[], Any], deadline: float) -> bool:
-    """Whether the condition came to hold before a time of `time.monotonic`."""
+def wait_until(clock: Clock, condition: Callable[[], Any], deadline: float) -> bool:
+    """Whether the condition came to hold before a time of `clock.monotonic`."""
     pause = 0.01
     while not condition():
-        if time.monotonic() >= deadline:
+        if clock.monotonic() >= deadline:
             return False
-        time.sleep(pause)
+        clock.sleep(pause)
         pause = min(2 * pause, 0.25)
     return True

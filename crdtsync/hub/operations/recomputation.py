@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.errors import QueryError
-from crdtsync.hub import state
 from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.derived.records import KEY_RULE, is_valid_key
 from crdtsync.hub.derived.sources import LogLost, Source, keys_under
 from crdtsync.hub.mapping.fields import Fields
@@ -16,11 +16,11 @@ from crdtsync.hub.operations.description import describe
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.sides import Difference
-from crdtsync.hub.pages import Invalid
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import Entity
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.query.views.view import Step, View
 
 Values = dict[str, Any]

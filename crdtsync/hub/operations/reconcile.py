@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import dataclasses
 import math
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
@@ -16,10 +15,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from crdtsync.errors import CrdtsyncError
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Connector, Event, Unavailable
+from crdtsync.hub.core.pages import Invalid, chunks
 from crdtsync.hub.gate import cascades
 from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.gate.policy import Harm, judge
@@ -34,11 +33,11 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.listing import Listed, Listing
 from crdtsync.hub.operations.reading import shown
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
-from crdtsync.hub.pages import Invalid, chunks
 from crdtsync.hub.partitions.layout import part_in
-from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, Flow, HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 MAX_DELETES = 100
@@ -154,7 +153,7 @@ class Reconciler:
                 outcome.row["read"] = recomputation.read
                 self._progress(entity.name, recomputation.read, None)
         if fix and repairable:
-            self._store.rows.put(state.VERIFY_REQUESTS + verified_as(entity), state.unique_id())
+            self._store.rows.put(state.VERIFY_REQUESTS + verified_as(entity), self._store.clock.unique_id())
             outcome.row["queued"] = repairable
         return outcome.row
 
@@ -185,7 +184,7 @@ class Reconciler:
                 f"`crdtsync hub why {side.flow.entity}:{min(comparison.waiting)}` shows one."
             )
         vanished: dict[str, Vanished] = {}
-        for mismatches in comparison.absent():
+        for mismatches in filter(None, comparison.absent()):
             for each in mismatches:
                 outcome.add(each.key, each.differences)
             vanished |= {m.key: Vanished(m.link.version, m.link.ref) for m in mismatches if m.link.exists}
@@ -194,7 +193,7 @@ class Reconciler:
                 outcome.row["queued"] += len(undelivered)
         if fix and (not side.flow.inbound or self._may_delete(comparison, outcome, vanished, removed, max_deletes)):
             self._repair_listed(side, outcome, removed)
-            for events in comparison.deletions(vanished):
+            for events in filter(None, comparison.deletions(vanished)):
                 self._repair(side, [], events)
                 outcome.row["queued"] += len(events)
 
@@ -244,7 +243,7 @@ class Reconciler:
         if reason:
             outcome.note(f"No deletion was applied to {len(keys):,} missing records. {reason} {advice}")
             if report is not None:
-                store.rows.put(state.VERIFY_REQUESTS + flow.name, state.unique_id())
+                store.rows.put(state.VERIFY_REQUESTS + flow.name, self._store.clock.unique_id())
         return not reason
 
     def _repair(self, side: Side, keys: list[str], events: list[Event]) -> None:
@@ -257,7 +256,7 @@ class Reconciler:
             # As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
             queues.put_events(
                 self._store, side.flow.system, [queues.pack_event(event) for event in events],
-                self._cipher if personal else None, received=time.time(), flow=side.flow.name, baseline=True,
+                self._cipher if personal else None, received=self._store.clock.time(), flow=side.flow.name, baseline=True,
             )  # fmt: skip
         for some in chunks(keys, KEYS_AT_ONCE) if side.writer else ():
             deliver_again(self._store, side.names[1], some)

@@ -11,10 +11,10 @@ from crdtsync.hub.mapping.values import TYPES, converter
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import is_key
-from crdtsync.hub.pieces import Reference
-from crdtsync.hub.pii import is_sealed
 from crdtsync.hub.spec import Field
-from crdtsync.hub.state import State
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 NAME_FIELDS = ("title", "name", "displayname", "fullname", "label", "subject", "number", "reference")

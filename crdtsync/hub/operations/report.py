@@ -8,7 +8,7 @@ from typing import Any
 from crdtsync.hub.logs import metrics
 from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations.status import queue_sizes
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 

@@ -15,13 +15,13 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.links.edit import INITIAL, TICK
 from crdtsync.hub.logs.change_log import Entry, Movement
 from crdtsync.hub.logs.undo_log import FieldStep, MovementStep, Step
 from crdtsync.hub.merge.policies import UNDO
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.store import state
 
 Values = dict[str, Any]
 ALREADY_UNDONE = "already undone"

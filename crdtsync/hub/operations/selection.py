@@ -18,7 +18,7 @@ from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.why import locate
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 
 class Selection(Struct, frozen=True, kw_only=True):

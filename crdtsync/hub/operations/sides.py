@@ -6,16 +6,16 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import astuple, replace
 
-from crdtsync.hub import codec, expressions, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.spelling import originals
 from crdtsync.hub.links.edit import EXISTS, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.operations.stamps import stamped
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pieces import Reference
 from crdtsync.hub.records.accounts import stored_accounts
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
@@ -23,8 +23,9 @@ from crdtsync.hub.records.settled import Creation, Settled
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.stored import is_settled, read_published
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spelling import originals
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.state import State
 
 Records = list[tuple[str, Event]]  # a system's, with their keys
 
@@ -286,7 +287,9 @@ class Target(Side):
         for name, (found, expected) in pairs.items():
             if name in stamps or same(found, expected):
                 continue
-            may_be_adapted = is_stored_form(found, expected) or is_stamp(found, expected, merged.version / 1e6)
+            may_be_adapted = is_stored_form(found, expected) or is_stamp(
+                found, expected, merged.version / 1e6, self.route.clock.time()
+            )
             if not (may_be_adapted and name in self.adapted):
                 shown, is_personal = None if found is expressions.MISSING else found, anywhere or name in personal
                 differences.append(

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter, defaultdict
 from typing import Any
 
 from crdtsync import errors
-from crdtsync.hub import state
 from crdtsync.hub.identity.restores import OUTDATED
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
@@ -19,7 +17,8 @@ from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import backlog, instant
 from crdtsync.hub.runtime.roles import MERGE
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
@@ -28,7 +27,7 @@ CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
 
 def heartbeats(store: State) -> dict[str, Row]:
     """The last heartbeat of each node that has had a hub, with `state`: running, stopped or silent."""
-    beats, now = dict(store.rows.items(state.HEARTBEATS)), time.time()
+    beats, now = dict(store.rows.items(state.HEARTBEATS)), store.clock.time()
     for beat in beats.values():
         silent = now - beat["time"] > beat["failover_after"] + CLOCK_SLACK
         beat["state"] = "stopped" if beat["stopped"] else "silent" if silent else "running"
@@ -94,7 +93,7 @@ def status(store: State) -> Row:
     person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.  A hub that has
     partitions also lists `partitions`, and everything else includes them.
     """
-    hub, beats, now = describe(store), heartbeats(store), time.time()
+    hub, beats, now = describe(store), heartbeats(store), store.clock.time()
     places, losses = [], []
     for _, row in store.rows.items(state.DEAD_LETTERS):
         places.append((row["system"], row["flow"], row["kind"]))
@@ -232,7 +231,7 @@ def _inbound(store: State, flow: FlowInfo, beat: Row, inbox: int, oldest: float 
     """Its freshness is the time since the system was last read, or the age of its oldest unread webhook."""
     workers = {kind: beat["workers"].get(f"{kind}/{flow.system}") for kind in ("stream", "poll", "scan", "inbox")}
     row = _flow(store, flow, "in", [worker for worker in workers.values() if worker])
-    ages = [time.time() - oldest if oldest else 0]
+    ages = [store.clock.time() - oldest if oldest else 0]
     if reader := workers["stream"] or workers["poll"]:
         ages.append(beat["time"] - (reader["succeeded"] or beat["started"]))
     stream = workers["stream"] or {}

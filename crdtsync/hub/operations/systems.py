@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import json
 import math
 import sqlite3
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -23,7 +22,6 @@ from typing import Any
 from msgspec import to_builtins
 from msgspec.structs import asdict, replace
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.kept import jobs
 from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.logs.change_log import ChangeLog, Entry
@@ -42,7 +40,8 @@ from crdtsync.hub.operations.undo_kept import KeptRows, is_id
 from crdtsync.hub.operations.undo_notes import notes_on
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import read_merged
-from crdtsync.hub.state import ROW_BYTES_MAX, State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
 Row = dict[str, Any]
 PART_STEPS = 100  # records and movements that the hub handles at a time, under its lock
@@ -290,9 +289,9 @@ def execute(
     """Queue a plan, and return its `status` after up to `wait` seconds.  A hub that is down acts on it later."""
     if made.is_empty:
         raise Rejected("There is nothing to undo.")
-    id = undo_log.ID_PREFIX + state.digest(state.unique_id())[:10]
+    id = undo_log.ID_PREFIX + state.digest(store.clock.unique_id())[:10]
     parts = sum(1 for _ in made.parts())
-    request = Request(time.time(), by[:200], reason[:2000], made.selection.in_words(), parts)
+    request = Request(store.clock.time(), by[:200], reason[:2000], made.selection.in_words(), parts)
     store.rows.put(undo_log.REQUESTS + id, request)
     made.kept.add_revived()
     made.kept.queue(id)  # before the steps, so that a flow finds the rows of a record that it creates again
@@ -305,9 +304,13 @@ def execute(
         progress(now := status(store, id))
         return bool(now["status"] == "done")
 
-    deadline = time.monotonic() + wait
-    if wait_until(is_done, deadline):
-        wait_until(lambda: not status(store, id)["rows_wait"], min(deadline, time.monotonic() + ROWS_SECONDS))
+    deadline = store.clock.monotonic() + wait
+    if wait_until(store.clock, is_done, deadline):
+        wait_until(
+            store.clock,
+            lambda: not status(store, id)["rows_wait"],
+            min(deadline, store.clock.monotonic() + ROWS_SECONDS),
+        )
     return status(store, id)
 
 

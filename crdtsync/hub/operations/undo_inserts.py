@@ -14,7 +14,7 @@ from crdtsync.hub.logs.change_log import Entry
 from crdtsync.hub.logs.event_log import EventLog, logged_at
 from crdtsync.hub.merge.policies import UNDO
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 # A database's "insert", Debezium's "create", and topics such as "products/create" and "product.created".
 INSERT_TYPE = re.compile(r"(.*[./])?(insert|created?)")

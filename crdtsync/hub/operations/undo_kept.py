@@ -6,14 +6,14 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from itertools import groupby
 
-from crdtsync.hub.effects import Effect
 from crdtsync.hub.gate.claims import table_id
+from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.kept.pages import Entry, Name, Page
 from crdtsync.hub.kept.records import published
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.selection import Selection
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 # A record's row can have been kept several times.  Its last deletion counts, since the row was there until then, and
 # the first time that it was overwritten.

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config import derived
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.operations import health, totals
@@ -15,8 +13,9 @@ from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.partitions import in_partition, partitions_with
 from crdtsync.hub.operations.reading import wait_until
 from crdtsync.hub.spec import QUERY
-from crdtsync.hub.state import State
-from crdtsync.threads import ThreadPool
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+from crdtsync.support.threads import ThreadPool
 
 Row = dict[str, Any]
 
@@ -46,7 +45,7 @@ def verify(store: State, name: str = "", *, wait: float = 600) -> list[Row]:
 
 def verify_own(store: State, name: str, *, wait: float) -> list[Row]:
     """`verify` for the flows of one bucket, which may be none."""
-    hub, request = describe(store), state.unique_id()
+    hub, request = describe(store), store.clock.unique_id()
     named = (health.verified_flow(hub, flow) for flow in _flows_named(hub, name))
     before = {flow.name: report for flow in named if (report := _report(store, flow)) is not None}
     flows = [flow for flow in _flows_named(hub, "") if flow.name in before]
@@ -58,7 +57,7 @@ def verify_own(store: State, name: str, *, wait: float) -> list[Row]:
         report = _report(store, flow)
         return report is None or report.request == store.rows.get(state.VERIFY_REQUESTS + flow.name)
 
-    wait_until(lambda: all(map(is_done, flows)), time.monotonic() + wait)
+    wait_until(store.clock, lambda: all(map(is_done, flows)), store.clock.monotonic() + wait)
     done = {flow.name: is_done(flow) for flow in flows}
     return [
         {"flow": flow.name, "done": done[flow.name], **row, "repaired": row["repaired"] - before[flow.name].repaired}

@@ -9,7 +9,6 @@ from contextlib import suppress
 from typing import Any
 
 from crdtsync.errors import BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable
-from crdtsync.hub import codec, state
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import metrics, queues
 from crdtsync.hub.logs.dead_letters import delivery_id
@@ -20,12 +19,13 @@ from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.operations.status import outbound_lags
-from crdtsync.hub.pieces import Reference
-from crdtsync.hub.pii import MASK, is_sealed
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import MASK, is_sealed
+from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 # What only a conflict about a whole flow has.  One that an earlier release has opened lacks all but the first two.

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
@@ -22,7 +21,8 @@ from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
-from crdtsync.hub.state import LinkInfo, State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import LinkInfo, State
 
 Row = dict[str, Any]
 

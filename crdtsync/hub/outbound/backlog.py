@@ -12,20 +12,19 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections import deque
 from typing import NamedTuple
 
-from crdtsync.hub import compiled, state
 from crdtsync.hub.commit.followers import FlowFollower
 from crdtsync.hub.config.routes import Route, consumer_name
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd, ends_prefix
 from crdtsync.hub.logs.cursors import Cursor, Position
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.accounts import accounts_prefix
 from crdtsync.hub.records.stored import read_version
-from crdtsync.hub.state import State
+from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -73,7 +72,7 @@ class Backlog:
                 return self._reader.next(timeout)
             except FellBehind:
                 self._start_again()
-        if self._route.two_way or self._pipeline.standing.format < 2:
+        if self._route.two_way or self._pipeline.layouts.standing.format < 2:
             return self._reader.next(timeout)
         return self._catch_up()
 
@@ -105,7 +104,7 @@ class Backlog:
     def _switch_to_log(self, ends: dict[str, SegmentEnd]) -> None:
         store, route = self._pipeline.state, self._route
         positions = {segment: Position(end.count, end.count) for segment, end in ends.items()}
-        cursor = Cursor(route.flow.entity, route.fingerprint, positions, time.time())
+        cursor = Cursor(route.flow.entity, route.fingerprint, positions, self._pipeline.clock.time())
         store.rows.put(state.CURSORS + route.flow.name, cursor)
         self._reader.close()
         store.node.delete_consumer(consumer_name(route), bucket=store.name)
@@ -152,7 +151,7 @@ class RowReader:
     def is_quiet(self) -> bool:
         is_local = self._two_way and self._pipeline.layouts[self._follower.entity].settles
         has_news = self._more or self._keys or self._follower.handed or self._follower.committed.is_set()
-        return is_local and not has_news and time.monotonic() < self._read_at + QUIET_SECONDS
+        return is_local and not has_news and self._pipeline.clock.monotonic() < self._read_at + QUIET_SECONDS
 
     def _read(self, timeout: float) -> bool:
         """Take a batch of the consumer, then the keys that were handed over in place of the batches that it ignores."""
@@ -162,7 +161,7 @@ class RowReader:
             follower.committed.wait(timeout)
             timeout = 0
         follower.committed.clear()
-        self._read_at = time.monotonic()
+        self._read_at = self._pipeline.clock.monotonic()
         batch = follower.consumer.next(timeout=0 if is_local else timeout)
         if batch is None and is_local and follower.committed.wait(timeout):  # an ignored batch wakes no consumer
             batch = follower.consumer.next(timeout=0)
@@ -207,9 +206,9 @@ class LogReader:
 
     def next(self, timeout: float) -> Due | None:
         """Raises FellBehind."""
-        ends, deadline = self._log.ends(self._cursor.entity), time.monotonic() + timeout
+        ends, deadline = self._log.ends(self._cursor.entity), self._store.clock.monotonic() + timeout
         while not self._unread(ends):
-            if self._watcher.next(timeout=max(deadline - time.monotonic(), 0)) is None:
+            if self._watcher.next(timeout=max(deadline - self._store.clock.monotonic(), 0)) is None:
                 return None
             ends = self._log.ends(self._cursor.entity)
         self._cursor.positions = {segment: self._cursor.position(segment) for segment in ends}
@@ -269,7 +268,7 @@ class LogReader:
         return False
 
     def commit(self) -> None:
-        self._cursor.committed = time.time()
+        self._cursor.committed = self._store.clock.time()
         self._store.rows.put(state.CURSORS + self._flow.name, self._cursor)
 
     def close(self) -> None:

@@ -7,19 +7,19 @@ nothing.
 from __future__ import annotations
 
 import logging
-import time
 from collections import Counter
 from contextlib import closing, nullcontext
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.core.pages import Item
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.gate import WITHHELD
 from crdtsync.hub.gate.survey import Surveyor
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.logs import queues
 from crdtsync.hub.outbound.backlog import Backlog, Due, has_position
 from crdtsync.hub.outbound.first_copy import FirstCopy
@@ -29,10 +29,9 @@ from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.outbound.unexplained import Judge
 from crdtsync.hub.outbound.weights import fitting
 from crdtsync.hub.outbound.writer import Writer
-from crdtsync.hub.pages import Item
-from crdtsync.hub.pii import masked
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker, backoff
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import masked
+from crdtsync.hub.tasks.worker import WAKE, Worker, backoff
 
 if TYPE_CHECKING:
     from crdtsync.hub.tracing.outbound import DeliverySpans
@@ -68,7 +67,7 @@ class Delivery:
         self._serving = False  # the last look at the operators' requests found some
         self._spans = spans_of(pipeline, route)
         # A new flow's first copy has no latency, however old its records are.
-        self._first_started = 0 if has_position(pipeline.state, route) else time.time()
+        self._first_started = 0 if has_position(pipeline.state, route) else pipeline.clock.time()
         self.delivered_until = 0.0  # every change that was stored before this time is delivered or a dead letter
 
     # -- the pace
@@ -88,12 +87,12 @@ class Delivery:
         except Interrupted:
             pass
         finally:
-            self._pipeline.behind.discard(self._flow.name)
+            self._pipeline.backpressure.note_idle([self._flow.name])
 
     def _follow(self, backlog: Backlog, requests: queues.Reader) -> None:
         next_batch = next_request = 0.0
         while not self.worker.stopping:
-            now = time.monotonic()
+            now = self._pipeline.clock.monotonic()
             if now > next_request or self._serving:
                 next_request = now + WAKE / 2
                 self._go_on()
@@ -104,17 +103,17 @@ class Delivery:
                 self.worker.sleep(0 if self._serving else min(WAKE, next_batch - now))
             else:
                 due = self._deliver_next_batch(backlog)
-                next_batch = time.monotonic() + self._pause_after(due)
+                next_batch = self._pipeline.clock.monotonic() + self._pause_after(due)
 
     def _deliver_next_batch(self, backlog: Backlog) -> Due | None:
-        flow, behind = self._flow, self._pipeline.behind
-        asked = time.time()
+        flow, behind = self._flow, self._pipeline.backpressure._behind
+        asked = self._pipeline.clock.time()
         is_busy = flow.name in behind or self._serving or self._moving
         due = backlog.next(0 if flow.tier == "batch" or is_busy else WAKE)
         if due is not None:
             self._go_on()
             if flow.tier != "critical":
-                self.worker.yield_to_critical()
+                self.worker.block(self.worker.yield_to_critical())
             elif due.more and not flow.rate and not self.worker.failures:
                 behind.add(flow.name)
             self._deliver(due.keys)
@@ -139,8 +138,8 @@ class Delivery:
         """Carry out renames for a while, and deliver the records that have waited for them."""
         if (mover := self._mover) is None:
             return
-        deadline, self._moving = time.monotonic() + MOVING_SECONDS, mover.advance()
-        while self._moving and time.monotonic() < deadline:
+        deadline, self._moving = self._pipeline.clock.monotonic() + MOVING_SECONDS, mover.advance()
+        while self._moving and self._pipeline.clock.monotonic() < deadline:
             self._go_on()
             self._moving = mover.advance()
         if mover.freed:
@@ -175,7 +174,7 @@ class Delivery:
 
     def _take_requests(self, requests: queues.Reader) -> list[tuple[str, dict[str, Any]]]:
         rows, counter = self._pipeline.state.rows, state.FORCED + self._flow.name
-        entries = requests.take(0, self._flow.batch_size)
+        entries = requests.take(self._flow.batch_size)
         if entries and not self._serving:  # once for a run of requests, such as a backfill
             rows.put(counter, rows.get(counter, 0) + 1)
         self._serving = bool(entries)
@@ -212,7 +211,7 @@ class Delivery:
         if spans:
             spans.end([item.write for item in items], results)
         if delay:
-            self._pipeline.behind.discard(self._flow.name)
+            self._pipeline.backpressure.note_idle([self._flow.name])
             self.worker.sleep(delay)
             self._go_on()
         return again
@@ -229,8 +228,8 @@ class Delivery:
             check_events(events, "fetch")
             self._source.take_fetched(self._flow, events)
         if plan.catch_up:
-            self._pipeline.behind.discard(self._flow.name)
-            self._source.catch_up(self._flow, self.worker)
+            self._pipeline.backpressure.note_idle([self._flow.name])
+            self.worker.block(self._source.catch_up(self._flow, self.worker))
             self._go_on()
         return self._planner.plan(keys, force=force, earlier=plan).items
 
@@ -248,7 +247,7 @@ class Delivery:
                 results[index] = Result("rejected", f"Gave up after {attempts[key]} attempts: {result.reason}")
             elif result.status == "retry":
                 again.append(key)
-                delay = max(delay, result.retry_after, backoff(self._flow, attempts[key]))
+                delay = max(delay, result.retry_after, backoff(self._flow, attempts[key], self._pipeline.clock.random))
             elif result.status == "stale" and attempts[key] < STALE_ROUNDS:
                 again.append(key)
                 delay = max(delay, result.retry_after)
@@ -262,7 +261,7 @@ class Delivery:
         self._pipeline.stats.count(flow.name, "out", "dry_run", len(items))
 
     def _measure(self, items: list[Item], results: list[Result], force: bool) -> None:
-        stats, name, now = self._pipeline.stats, self._flow.name, time.time()
+        stats, name, now = self._pipeline.stats, self._flow.name, self._pipeline.clock.time()
         for status, number in Counter([result.status for result in results if result is not WITHHELD]).items():
             stats.count(name, "out", OUTCOMES[status], number)
         if not force:

@@ -5,17 +5,17 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
+from crdtsync.hub.core.pages import Item
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.gate import WITHHELD
 from crdtsync.hub.links.edit import Snapshot
 from crdtsync.hub.logs import dead_letters
 from crdtsync.hub.mapping.fields import Fields
-from crdtsync.hub.pages import Item
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -73,6 +73,7 @@ class Failures:
         self.any = True
         work.early[state.DEAD_LETTERS + id] = dead_letters.letter(
             id,
+            work.clock.time(),
             "delivery",
             flow.system,
             flow,

@@ -5,15 +5,14 @@ Until then, what its gate has withheld is not judged, and the flows that refer t
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.actions.starts import is_backfilled
 from crdtsync.hub.outbound.backlog import has_position
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import state
 
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
 BEGUN = ""  # in its place until then
@@ -40,7 +39,7 @@ class FirstCopy:
         """Whether the hub has all the records that the entity's sources had."""
         if not self._read_at:
             self._unread = [source for source in self._unread if not is_backfilled(self._pipeline.state, source)]
-            self._read_at = 0 if self._unread else time.time()
+            self._read_at = 0 if self._unread else self._pipeline.clock.time()
         return bool(self._read_at)
 
     def note(self, delivered_until: float) -> None:

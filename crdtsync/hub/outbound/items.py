@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.hub import codec, compiled
 from crdtsync.hub.connector import Write
+from crdtsync.hub.core.pages import Invalid, Item
 from crdtsync.hub.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.mapping.mapper import Mapper
-from crdtsync.hub.pages import Invalid, Item
 from crdtsync.hub.records.merged import Published
+from crdtsync.hub.store import codec, compiled
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import ItemBuilder

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
@@ -86,7 +85,7 @@ class LevelWrites:
         """Call it once the link has the answer.  `after` is the record as the answer has it."""
         if not self.accounts.are_kept(work) or link.intent is not None:
             return
-        accounts, now = self.accounts.of(work, record), time.time()
+        accounts, now = self.accounts.of(work, record), work.clock.time()
         for name in self._route.offers.keys() & intent.values.keys():
             sent, known, found = intent.values[name], intent.known.get(name), (after or {}).get(name)
             if name in accounts and type(known) is int and not intent.creates:

@@ -10,15 +10,15 @@ In a system that the hub reads, a move lasts until the system's events show it, 
 from __future__ import annotations
 
 import itertools
-import time
 from collections import Counter
 from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.core.pages import Invalid, Item
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import dead_letters
@@ -26,13 +26,12 @@ from crdtsync.hub.outbound import spare_keys
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.outbound.writer import Writer
-from crdtsync.hub.pages import Invalid, Item
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.places import Move, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import Worker
 
 KEYS_AT_ONCE = 200  # whose places fit into one batch of the store
 REVIEW_SECONDS = 5.0  # between looks at all places, which also repeat the moves that were refused
@@ -94,12 +93,12 @@ class Mover:
         echoed = [key for key in self._unechoed if places.get(key).move is None]
         self._unechoed.difference_update(echoed)
         self.notice(echoed)
-        if not self._agenda and self._review is None and time.monotonic() > self._next_review:
+        if not self._agenda and self._review is None and self._pipeline.clock.monotonic() > self._next_review:
             self._review = places.all_keys()
         if not self._agenda and self._review is not None:
             self.notice(list(itertools.islice(self._review, self._size)))
             if not self._agenda:
-                self._review, self._next_review = None, time.monotonic() + REVIEW_SECONDS
+                self._review, self._next_review = None, self._pipeline.clock.monotonic() + REVIEW_SECONDS
         keys = list(itertools.islice(self._agenda, self._size))
         for key in keys:
             del self._agenda[key]
@@ -117,7 +116,7 @@ class Mover:
             self.freed[key] = place.change
         if place.move is not None:
             return self._repeat(work, key, place.move)
-        if place.refusal is not None and time.time() < place.refusal.time + self._rest(key):
+        if place.refusal is not None and self._pipeline.clock.time() < place.refusal.time + self._rest(key):
             return None
         if not place.doomed and len(place.records) != 1:
             return None
@@ -142,7 +141,7 @@ class Mover:
         if not move.answered:
             return self._item(work, key, move.to)
         patience = SILENCE_SECONDS if self._route.rules.history else ECHO_SECONDS
-        if time.time() > move.answered + patience and self._source.has_read_until(move.answered):
+        if self._pipeline.clock.time() > move.answered + patience and self._source.has_read_until(move.answered):
             self._finish(work, key, move.to)  # there was no row, or the event was lost
         else:
             self._unechoed.add(key)
@@ -171,7 +170,9 @@ class Mover:
         if key != start:
             return ""
         wanted, composite = places.get(start).records[0], len(self._flow.key_paths) > 1
-        spare = spare_keys.spare_key(start, wanted, self._attempts[start], composite=composite)
+        spare = spare_keys.spare_key(
+            start, wanted, self._attempts[start], self._pipeline.clock.random, composite=composite
+        )
         is_free = work.entity(self._flow.entity).row(spare) is None and not places.is_moving(spare)
         if is_free and len(spare.encode()) <= state.KEY_BYTES_MAX:
             return spare
@@ -180,8 +181,8 @@ class Mover:
 
     def _wait_for_parked(self, work: Work, key: str, record_key: str) -> None:
         moved = work.record(self._flow.entity, record_key).merged.moved
-        since = self._parked_since.setdefault(record_key, time.monotonic())
-        if moved is not None and time.monotonic() > since + SILENCE_SECONDS:
+        since = self._parked_since.setdefault(record_key, self._pipeline.clock.monotonic())
+        if moved is not None and self._pipeline.clock.monotonic() > since + SILENCE_SECONDS:
             self._attempts[key] = 1
             reason = (
                 f"A system has given the key {moved.key!r} to a second row, and the first has no new key yet. "
@@ -234,12 +235,12 @@ class Mover:
         """The moves stay stored, so they are repeated."""
 
     def _await_echoes(self, keys: list[str]) -> None:
-        deadline = time.monotonic() + ECHO_SECONDS
-        while keys and time.monotonic() < deadline and not self._worker.stopping:
+        deadline = self._pipeline.clock.monotonic() + ECHO_SECONDS
+        while keys and self._pipeline.clock.monotonic() < deadline and not self._worker.stopping:
             if Places(Work(self._pipeline.state), self._route).get(keys[-1]).move is None:
                 keys.pop()
             else:
-                time.sleep(ECHO_POLL)
+                self._worker.sleep(ECHO_POLL)
 
     # -- confirm
 
@@ -253,7 +254,9 @@ class Mover:
         elif self._will_be_reported(work, key, move, result):
             event = result.event if move.to else None
             version = None if event is None else event.time if event.version is None else event.version
-            places.put(key, replace(places.without_refusal(key), move=Move(move.to, time.time(), version)))
+            places.put(
+                key, replace(places.without_refusal(key), move=Move(move.to, self._pipeline.clock.time(), version))
+            )
             if event is not None:
                 Spellings(work, self._route).learn_from(move.to, event)
             self.notice([move.to] if move.to else [])
@@ -303,4 +306,4 @@ class Mover:
                 places.without_refusal(key)
             self.failures.note(work, item, Result("rejected", reason), self._attempts[key])
             self._pipeline.stats.count(self._flow.name, "out", "dead")
-        places.put(key, replace(place, refusal=Refusal(letter, reason, time.time())))
+        places.put(key, replace(place, refusal=Refusal(letter, reason, self._pipeline.clock.time())))

@@ -8,20 +8,20 @@ from functools import partial
 
 from xxhash import xxh3_64_hexdigest
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.core.pages import Invalid, Item, PackedItem, Plan
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.kit.packed import PackedWrite
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import compiled_builder, item_for
-from crdtsync.hub.packed import PackedWrite
-from crdtsync.hub.pages import Invalid, Item, PackedItem, Plan
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import VERSION_STEP, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spelling import plain_form
+from crdtsync.hub.store import state
 
 IN_DOUBT = "?"  # in place of the digest of what was sent, while the target may hold either version
 FIRST_IN_DOUBT = "?1"  # the same, until it has confirmed a first write

@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.hub import compiled, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.core.pages import Invalid, Item
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.mapping.large import LargeRecord
 from crdtsync.hub.outbound.items import compiled_builder, item_for_intent
-from crdtsync.hub.pages import Invalid, Item
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import EntityWork
+from crdtsync.hub.store import compiled
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledWriter
@@ -49,7 +49,7 @@ class SettledWrites:
         """Add the writes of settled records to `items`.  Returns the keys that it leaves."""
         if (writer := self._writer(records)) is None:
             return keys
-        batch_id = state.unique_id()
+        batch_id = records.clock.unique_id()
         return [key for number, key in enumerate(keys) if not writer.plan(key, f"{batch_id}{number}", items)]
 
     def confirm(self, records: EntityWork, items: list[Item], results: list[Result], now: float) -> list[bool]:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Sequence
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
+from crdtsync.hub.core.pages import Invalid, Item, Plan
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits.aliases import note_aliases
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.intent import Intent
@@ -17,8 +17,6 @@ from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import item_for_intent
 from crdtsync.hub.outbound.levels import Levels, LevelWrites
 from crdtsync.hub.outbound.settled import SettledWrites
-from crdtsync.hub.pages import Invalid, Item, Plan
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.generated_keys import guards_creations
 from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.places import Places
@@ -60,7 +58,7 @@ class TwoWay:
                     plan.items.append(item)
             self._spell(work, plan.items)
             self._guard_creations(work, plan.items)
-            self._pipeline.in_flight[self._route.link_prefix] = plan.items
+            self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
         return plan
 
     def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
@@ -118,7 +116,7 @@ class TwoWay:
             return None
         times = {name: merged.time_of(name) for name in values}
         known = {name: link.known[name] for name in values if name != EXISTS and name in link.known}
-        return Intent(state.unique_id(), values, times, known, link.version)
+        return Intent(self._pipeline.clock.unique_id(), values, times, known, link.version)
 
     def _differences(self, merged: Merged, link: Link, levels: Levels) -> Snapshot:
         """What the system lacks of a record, as far as the flow may write it."""
@@ -167,7 +165,7 @@ class TwoWay:
 
     def unanswered(self, items: list[Item]) -> None:
         """The system may or may not have applied these."""
-        self._pipeline.unanswered_at[self._route.link_prefix] = time.time()
+        self._pipeline.in_flight.note_unanswered(self._route.link_prefix, self._pipeline.clock.time())
         with self._pipeline.work() as work:
             for record in work.records(self._flow.entity, [item.renamed_to or item.write.key for item in items]):
                 self._note_failed_attempt(record, work.link(record, self._route.link_prefix))
@@ -178,7 +176,7 @@ class TwoWay:
 
     def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
         """Store the results of the items.  `retry` is not final."""
-        now = time.time()
+        now = self._pipeline.clock.time()
         with self._pipeline.work() as work:
             records = work.entity(self._flow.entity)
             records.load([item.write.key for item in items])
@@ -192,7 +190,7 @@ class TwoWay:
                     self._confirm(work, item, result, now, attempts[item.write.key])
                 elif self.failures.any:
                     self.failures.note(work, item, result, 0)
-            self._pipeline.in_flight.pop(self._route.link_prefix, None)
+            self._pipeline.in_flight.items.pop(self._route.link_prefix, None)
 
     def _learn_spellings(self, work: Work, items: list[Item], results: list[Result]) -> None:
         answered = [

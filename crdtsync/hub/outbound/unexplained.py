@@ -7,25 +7,24 @@ was read after that poll.  Nothing here writes to the system: a correction only 
 from __future__ import annotations
 
 import logging
-import time
 from typing import Any
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.connector_faults import check_events
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.links.account import Account, Lasting, Outcome, Verdict
 from crdtsync.hub.logs.event_log import Entry
 from crdtsync.hub.mapping.offers import allocate
 from crdtsync.hub.merge import level_conflicts
 from crdtsync.hub.merge.policies import RESOLUTION
 from crdtsync.hub.outbound.levels import LevelWrites
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.accounts import all_accounts, lapsed_conflict
 from crdtsync.hub.records.ledger_reads import counted_at, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work
+from crdtsync.hub.store import codec, state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -111,7 +110,7 @@ class Judge:
 
     def _judge_account(self, work: Work, record: Record, name: str, account: Account, until: float) -> None:
         offer = self._route.offers[name]
-        lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers), time.time())
+        lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers), self._pipeline.clock.time())
         if lasting is None or offer.level_in(record.merged.values) is None:
             return
         outcome, target = self._outcome(account, lasting), self._target(work, record, name)
@@ -129,7 +128,9 @@ class Judge:
             self._open_conflict(work, record, name, account)
         if kept or not account.conflict:
             amount = kept or lasting.amount
-            account.verdict = Verdict(outcome if kept else "correct", amount, lasting.seen, lasting.at, time.time())
+            account.verdict = Verdict(
+                outcome if kept else "correct", amount, lasting.seen, lasting.at, self._pipeline.clock.time()
+            )
 
     def _outcome(self, account: Account, lasting: Lasting) -> Outcome:
         if lasting.is_late and account.verdict is not None:
@@ -147,7 +148,11 @@ class Judge:
         if amount < 0:
             taken = allocate(-amount, {each: level_of(work, record, each) for each in ledgers})
             amounts = {each: -units for each, units in taken.items()}
-        record.cause.system, record.cause.time, record.cause.correlation = system, time.time(), row["correlation"]
+        record.cause.system, record.cause.time, record.cause.correlation = (
+            system,
+            self._pipeline.clock.time(),
+            row["correlation"],
+        )
         record.touch(())
         at = max(at, counted_at(work, record, ledgers) + AFTER_COUNT)
         for ledger, part in amounts.items():
@@ -176,7 +181,7 @@ class Judge:
             self._open_conflict(work, record, name, account)
             return
         has_lapsed, amount = self._levels.has_lapsed(work, record, name, account), account.end_dispute()
-        verdict.outcome, verdict.time = "correct", time.time()
+        verdict.outcome, verdict.time = "correct", self._pipeline.clock.time()
         if row["winner"] == self._flow.system and not has_lapsed:
             verdict.outcome = "adjust"
             self._adjust(work, record, name, amount, verdict.at, RESOLUTION, row)
@@ -216,7 +221,9 @@ class Judge:
             payload = codec.pack({"field": row["field"], "found": theirs, "expected": ours})
             kind = f"stock.{COUNTED_AS[outcome]}"
             entries.append(Entry("", kind, row["time"], "applied", "", row["correlation"], [record], payload))
-        pipeline.event_log.append(self._flow.system, time.time(), [codec.pack(each) for each in entries], [])
+        pipeline.event_log.append(
+            self._flow.system, self._pipeline.clock.time(), [codec.pack(each) for each in entries], []
+        )
 
 
 def _hint(lasting: Lasting) -> str:

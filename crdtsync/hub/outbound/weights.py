@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.hub import state
-from crdtsync.hub.pieces import MARK, Reference
 from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.state import Rows
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pieces import MARK, Reference
+from crdtsync.hub.store.state import Rows
 
 LARGE_BYTES_MAX = 8 << 20  # of the large values in one batch
 SAMPLES = 4  # rows that stand for a batch

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
-import time
 from typing import Protocol
 
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
-from crdtsync.hub.connector_faults import check_results, describe
+from crdtsync.hub.core.pages import Item
 from crdtsync.hub.gate.gate import Gate
-from crdtsync.hub.json_null import as_none
+from crdtsync.hub.kit.connector_faults import check_results, describe
+from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.shop_ids import CustomerMapper
 from crdtsync.hub.outbound.failures import Failures
-from crdtsync.hub.pages import Item
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import Worker, explain
+from crdtsync.hub.tasks.worker import Worker, explain
 
 ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError)  # a connector chokes on an item
 
@@ -63,17 +62,17 @@ class Writer:
         rate, share = self._flow.rate, self._flow.own_keys
         if not rate:
             return
-        self._worker.sleep(self._free_at - time.monotonic())
+        self._worker.sleep(self._free_at - self._worker.clock.monotonic())
         if share is None or rate >= 1:
-            self._free_at = time.monotonic() + count / rate
+            self._free_at = self._worker.clock.monotonic() + count / rate
         elif count:  # one record from each partition at once would exceed the flow's rate, so they take turns
-            self._worker.sleep((share.number / share.partitions / rate - time.time()) % (1 / rate))
-            self._free_at = time.monotonic() + (count - 0.5) / rate  # which is in time for its next turn
+            self._worker.sleep((share.number / share.partitions / rate - self._worker.clock.time()) % (1 / rate))
+            self._free_at = self._worker.clock.monotonic() + (count - 0.5) / rate  # which is in time for its next turn
 
     def send(self, items: list[Item]) -> list[Result]:
         """Only the call of `write`, for joining several in a transaction.  Raises TransactionRefused too."""
         flow, planner, sendable = self._flow, self._planner, [item for item in items if not item.error]
-        started = time.monotonic()
+        started = self._worker.clock.monotonic()
         try:
             results = iter(self._gate.write(self._worker.connector, sendable, self._call) if sendable else ())
         except TransactionRefused:
@@ -81,7 +80,9 @@ class Writer:
         except Exception as error:
             wait = error.retry_after if isinstance(error, Unavailable) else 0
             raise Unavailable(planner.failures.scrub(explain(error), *sendable), retry_after=wait) from error
-        self._worker.pipeline.stats.latency(flow.name, "deliver", [time.monotonic() - started], len(sendable))
+        self._worker.pipeline.stats.latency(
+            flow.name, "deliver", [self._worker.clock.monotonic() - started], len(sendable)
+        )
         return [Result("rejected", item.error) if item.error else next(results) for item in items]
 
     def _call(self, items: list[Item]) -> list[Result]:

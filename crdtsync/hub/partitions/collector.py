@@ -15,7 +15,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Page, Unavailable
 from crdtsync.hub.connectors.shared_streams import Places
 from crdtsync.hub.partitions.divider import DividedPage
@@ -24,12 +23,12 @@ from crdtsync.hub.partitions.fetchers import DividedStream, outlet_name
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.partitions.portions import Order, Portion
 from crdtsync.hub.partitions.remote import Outlet
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.tasks.worker import Worker
 
 
 def collected_pages(exchange: Exchange, position: Any, worker: Worker) -> Iterator[Page]:
     """In place of `Connector.stream`, once the dispatcher has attached all partitions.  Raises Unavailable."""
-    pipeline, session = worker.pipeline, state.unique_id()
+    pipeline, session = worker.pipeline, worker.clock.unique_id()
     with closing(DividedStream(pipeline.config, worker.system, pipeline.cipher)) as divided:
         outlets: dict[str, Outlet] = {}
         greeting = ["attach", session, pipeline.state.node.name, divided.terms]

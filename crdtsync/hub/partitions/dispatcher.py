@@ -18,15 +18,15 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Gap, Page, Unavailable
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.partitions.divider import Divider
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.inlet import Receiver
 from crdtsync.hub.partitions.parcels import Parcel
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 PARCELS_AHEAD = 12  # that may wait for a partition while the stream is read on
 PATIENCE_SECONDS = 10.0  # for which a partition may be starting or moving before that counts as a failure
@@ -53,7 +53,7 @@ class Dispatcher:
     @contextmanager
     def attached(self, worker: Worker) -> Iterator[bool]:
         """Around one connection of the stream.  It waits for all partitions, and gives False if it is interrupted."""
-        self._position, self._furthest, session = None, None, state.unique_id()
+        self._position, self._furthest, session = None, None, worker.clock.unique_id()
         try:
             yield self._attach_all(worker, session)
         except Unavailable:

@@ -9,8 +9,8 @@ from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.partitions.keys import Splitter
 from crdtsync.hub.partitions.layout import partitioned_readers
-from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.pii import Cipher
 
 
 @dataclass(slots=True)

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.partitions.cuts import Cuts
 from crdtsync.hub.partitions.fetchers import Fetchers
@@ -14,6 +13,7 @@ from crdtsync.hub.partitions.inlet import WAIT_SECONDS, Inlet, Receiver
 from crdtsync.hub.partitions.remote import Address, Line, Outlet, RemoteInlet, RemoteOutlet, RemoteSeat, Terminal
 from crdtsync.hub.partitions.seat import Participant, Seat
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import codec, state
 
 if TYPE_CHECKING:
     from crdtsync import Node

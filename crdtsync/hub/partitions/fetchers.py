@@ -13,18 +13,18 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connector_faults import check_page
 from crdtsync.hub.connectors.shared_streams import Places, SharedStream, SharesStream
+from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.partitions.divider import DividedPage, Divider
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.partitions.layout import main_part
 from crdtsync.hub.partitions.portions import Order, Portion
-from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.tasks.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -8,14 +8,14 @@ from collections.abc import Iterator, Sequence
 
 from xxhash import xxh3_64_hexdigest
 
-from crdtsync.hub import codec, compiled
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
+from crdtsync.hub.core.pages import EXTREME, Invalid
+from crdtsync.hub.kit.packed import PackedEvent
+from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.stage import FlowMapping
-from crdtsync.hub.packed import PackedEvent
-from crdtsync.hub.pages import EXTREME, Invalid
-from crdtsync.hub.shares import partition_of
+from crdtsync.hub.store import codec, compiled
 
 
 def own_events(route: Route, events: list[Event]) -> list[Event]:

@@ -8,10 +8,10 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.shares import Share, partition_of
+from crdtsync.hub.kit.shares import Share, partition_of
 from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store import state
 
 
 def partition_count(config: HubConfig) -> int:

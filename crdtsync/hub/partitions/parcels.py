@@ -7,9 +7,9 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Backlog, Event, Gap, Page
-from crdtsync.hub.packed import event_from_row, event_row
+from crdtsync.hub.kit.packed import event_from_row, event_row
+from crdtsync.hub.store import codec
 
 UNPACKABLE = (TypeError, ValueError, RecursionError)  # what `codec.pack` raises
 JOINED_EVENTS_MAX = 4000  # in a parcel that is joined from several

@@ -6,12 +6,12 @@ import dataclasses
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Backlog, Event, Gap, Page
 from crdtsync.hub.connectors.shared_streams import Places
-from crdtsync.hub.packed import event_from_row, event_row
+from crdtsync.hub.kit.packed import event_from_row, event_row
 from crdtsync.hub.partitions.divider import DividedPage
 from crdtsync.hub.partitions.parcels import UNPACKABLE, Parcel
+from crdtsync.hub.store import codec
 
 
 class Order(NamedTuple):

@@ -8,12 +8,12 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync import errors
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Result, Unavailable, Write
-from crdtsync.hub.packed import event_from_row, event_row
+from crdtsync.hub.kit.packed import event_from_row, event_row
 from crdtsync.hub.partitions.inlet import Inlet
 from crdtsync.hub.partitions.parcels import UNPACKABLE, Parcel
 from crdtsync.hub.partitions.seat import Outcome, Request, Seat
+from crdtsync.hub.store import codec
 
 if TYPE_CHECKING:
     from crdtsync import Node

@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from typing import Any, Literal, NamedTuple, Protocol
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 
 class Request(NamedTuple):

@@ -6,14 +6,15 @@ import logging
 
 from crdtsync.hub.partitions.layout import bucket_of
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 
 LOOK_SECONDS = 1.0
 
 
-def look_for_strays(file: HubConfig, worker: Worker) -> None:
+def look_for_strays(file: HubConfig, worker: Worker) -> Steps[None]:
     """The status has a warning for each entity until they are deleted."""
     store, warnings = worker.pipeline.state, []
     for entity in (name for name, each in file.entities.items() if each.is_partitioned):
@@ -27,4 +28,4 @@ def look_for_strays(file: HubConfig, worker: Worker) -> None:
         log.warning("%s", warnings[0])
     worker.details["warnings"] = warnings
     worker.succeeded()
-    worker.sleep(LOOK_SECONDS)
+    yield LOOK_SECONDS

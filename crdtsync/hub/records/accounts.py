@@ -8,17 +8,16 @@ on: a hub of format 1 would book orders without it.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.account import SECOND, Account
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 
 SETTLING_SECONDS = 3  # after its time, a level that is read has stopped changing under that time
 
@@ -87,7 +86,7 @@ class Accounts:
         self.save(work, record)
 
     def _observe(self, work: Work, record: Record, link: Link, name: str) -> None:
-        accounts, level, now = self.of(work, record), link.known[name], time.time()
+        accounts, level, now = self.of(work, record), link.known[name], work.clock.time()
         moments = link.history.moments if link.history else []
         if is_new := name not in accounts:
             accounts[name] = self._opened(record, link, name, now)
@@ -111,7 +110,7 @@ class Accounts:
     def book(self, work: Work, record: Record, name: str, amount: int, since: float, at: float) -> dict[str, ByField]:
         """See `Account.book`.  Returns the row, if it has changed.  The caller writes it."""
         accounts = self.follow(work, record)
-        if name in accounts and accounts[name].book(amount, since, at, time.time()):
+        if name in accounts and accounts[name].book(amount, since, at, work.clock.time()):
             return {self.row_key(record): accounts}
         return {}
 
@@ -143,5 +142,5 @@ def lapsed_conflict(work: Work, id: str, reason: str) -> dict[str, Any]:
     """The rows that close a conflict, if it is still open."""
     if (row := work.get(state.OPEN_CONFLICTS + id)) is None:
         return {}
-    closed = row | {"status": "lapsed", "reason": reason, "closed": time.time()}
+    closed = row | {"status": "lapsed", "reason": reason, "closed": work.clock.time()}
     return {state.OPEN_CONFLICTS + id: None, state.CLOSED_CONFLICTS + id: closed}

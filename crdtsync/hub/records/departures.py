@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from crdtsync.hub import state
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 
 DEPARTURES_MAX = 200  # that are remembered for one key
 

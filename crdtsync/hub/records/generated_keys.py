@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors.sql import key_columns
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 
 def _key(flow: Flow) -> str:

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import unquote
 
-from crdtsync.hub import state
 from crdtsync.hub.config import shops
 from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 
 class LineIndex:

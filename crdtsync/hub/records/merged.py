@@ -5,14 +5,13 @@ The structs are stored as lists of their fields, so only append.
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.links.edit import NEVER, Edit, Time
+from crdtsync.hub.store import codec, state
 from crdtsync.hub.tracing.context import TraceMark
 
 VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
@@ -21,9 +20,9 @@ WHOLE_RECORD = "*"  # in place of a field, for a conflict about all of them
 PARKING = "~moving-"  # starts the key of a parked record; see `merge/renaming.py`
 
 
-def next_version(version: int) -> int:
+def next_version(version: int, now: float) -> int:
     """Microseconds since 1970, in steps, and always growing."""
-    return max(version + VERSION_STEP, time.time_ns() // (1000 * VERSION_STEP) * VERSION_STEP)
+    return max(version + VERSION_STEP, int(now * 1e6) // VERSION_STEP * VERSION_STEP)
 
 
 def doubt_name(field: str, link: str) -> str:

@@ -12,12 +12,12 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.edit import Version
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import codec, state
 
 
 class Move(Struct, array_like=True, frozen=True):
@@ -134,7 +134,7 @@ class Places:
         if place == self.get(key):
             return
         if self._route.moves_rows:
-            self._store(key, replace(place, change=state.unique_id()))
+            self._store(key, replace(place, change=self._work.clock.unique_id()))
         else:
             self._store(key, place if place.is_moving else ORDINARY)
 

@@ -7,8 +7,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from crdtsync.hub import state
 from crdtsync.hub.links.edit import Time, Version
+from crdtsync.hub.store import state
 
 REREADS = state.ROOT + "rereads/"  # + system/digest: [flow, reference, request id] of a document to fetch again
 

@@ -8,11 +8,12 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from crdtsync.hub.core.pages import Arrival
 from crdtsync.hub.links.edit import Rules
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.pages import Arrival
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.tracing.context import HISTORY_MAX
+from crdtsync.support.clock import Clock
 
 
 class Source(Struct, gc=False):
@@ -75,6 +76,7 @@ class Record(Struct):
     entity: str
     key: str
     merged: Merged
+    clock: Clock
     inherited: dict[str, Link] = {}  # by prefix, the links that are in the record's row; see `stored.read_record`
     outdated: set[str] = msgspec.field(default_factory=set)  # those of these that are newer than their own rows
     unwritten: dict[str, Any] = {}  # values that it got on this page while it was settled, and that its map lacks

@@ -8,7 +8,7 @@ from itertools import islice
 from msgspec import Struct, field
 
 from crdtsync.hub.logs.copies import Copies, Fork
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 ROWS_AT_ONCE = 1000
 

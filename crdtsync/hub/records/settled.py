@@ -15,10 +15,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from crdtsync.hub import codec
 from crdtsync.hub.links.edit import BLANK, Edit, Time, Version
 from crdtsync.hub.records.merged import ConflictMark, Published
-from crdtsync.hub.state import ROW_BYTES_MAX
+from crdtsync.hub.store import codec
+from crdtsync.hub.store.state import ROW_BYTES_MAX
 from crdtsync.hub.tracing.context import TraceMark
 
 # The row is the MessagePack map {2: Settled}.  Every row of format 1 is a list, so no reader of that can misread it.

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
-from crdtsync.hub.pages import Invalid
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spelling import plain_form
+from crdtsync.hub.store import state
 
 UNANSWERED_MAX = 5000  # creations that are remembered beside those of the present batch
 

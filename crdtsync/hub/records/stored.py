@@ -10,12 +10,12 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from crdtsync.hub import codec
 from crdtsync.hub.links.edit import EXISTS, NEVER, Edit, Time, Version
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records import settled
 from crdtsync.hub.records.merged import Merged, Provenance, Published, Winner
 from crdtsync.hub.records.settling import expand
+from crdtsync.hub.store import codec
 from crdtsync.hub.tracing.context import TraceMark
 
 MIRROR_LINK = b"\x94"  # how the row of a `_MirrorLink` starts: a list of four items

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from crdtsync.hub import codec, compiled, state
 from crdtsync.hub.links.account import Account
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change, PackedChange
 from crdtsync.hub.records import stored
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.settled import MARK, SETTLED_BYTES_MAX
-from crdtsync.hub.state import LinkInfo, State
+from crdtsync.hub.store import codec, compiled, state
+from crdtsync.hub.store.state import LinkInfo, State
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import SettledRows
@@ -65,6 +65,7 @@ class EntityWork:
     def __init__(self, store: State, entity: str, layout: Layout, *, untouched: bool = False) -> None:
         """`untouched`: every write by a service to one of the entity's maps has been merged."""
         self.entity, self.layout, self.prefix = entity, layout, state.merged_prefix(entity)
+        self.clock = store.clock
         self.expanded: dict[str, Record] = {}
         self.changes: list[Change | PackedChange] = []  # for the change log
         # Of a derived entity, whose changed rows are put into `rows`: by key, the values for their maps.
@@ -132,7 +133,7 @@ class EntityWork:
         if record is None:
             merged, links = stored.read_record(self.row(key))
             inherited = {state.link_prefix(self.entity, name): link for name, link in links.items()}
-            record = self.expanded[key] = Record(self.entity, key, merged, inherited)
+            record = self.expanded[key] = Record(self.entity, key, merged, self.clock, inherited)
             if inherited and key in self._link_rows:
                 record.outdated = self._outdated_links(record)
             if self.settled is not None and key in self.settled.changed:
@@ -174,7 +175,7 @@ class Work:
     ) -> None:
         """`finish` merges and commits."""
         self.state, self._layouts, self._is_untouched = store, layouts or {}, is_untouched
-        self._finish = finish
+        self.clock, self._finish = store.clock, finish
         self.flushes = 0
         self._begin()
 

@@ -7,14 +7,14 @@ not settled while another hub may be running out of reach.
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
-from crdtsync.hub import state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs.copies import PageInfo
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 MARGIN = 30.0  # s beyond `failover_after`, for which a node may still write after its last heartbeat has got out
 REMOVE_EVERY = 5.0  # s
@@ -39,17 +39,17 @@ class Concurrency:
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline, self._store = pipeline, pipeline.state
-        self._removed_at = time.monotonic()
+        self._removed_at = pipeline.clock.monotonic()
 
-    def run(self, worker: Worker) -> None:
+    def run(self, worker: Worker) -> Steps[None]:
         self.look()
         with self._pipeline.work():  # which first joins the rows that have come late, also while no system is active
             pass
-        if time.monotonic() >= self._removed_at + REMOVE_EVERY and not worker.stopping:
-            self.remove_copies(time.time())
-            self._removed_at = time.monotonic()
+        if self._pipeline.clock.monotonic() >= self._removed_at + REMOVE_EVERY and not worker.stopping:
+            self.remove_copies(self._pipeline.clock.time())
+            self._removed_at = self._pipeline.clock.monotonic()
         worker.succeeded()
-        worker.sleep(2 * WAKE)
+        yield 2 * WAKE
 
     def look(self) -> None:
         """Tell the pipeline whether another hub may be running out of reach."""
@@ -57,7 +57,7 @@ class Concurrency:
         if not is_exclusive(config):
             hubs = {*self._beats(), *(node for system in config.systems.values() for node in system.nodes)}
             absent = {name for name, member in self._other_members().items() if member["absent"] is not None}
-            self._pipeline.note_apart(bool(hubs & absent))
+            self._pipeline.layouts.note_apart(bool(hubs & absent))
 
     def remove_copies(self, now: float) -> None:
         pipeline, members = self._pipeline, self._other_members()
@@ -70,7 +70,7 @@ class Concurrency:
     def _is_needed(self, page: PageInfo, beats: Beats, now: float) -> bool:
         """A row loses only to one with a later time, and a hub's last rows are about as old as its last heartbeat."""
         overlap = self._pipeline.config.hub.failover_after + MARGIN
-        if page.time > now - overlap or (self._pipeline.is_apart and page.has_settled_links):
+        if page.time > now - overlap or (self._pipeline.layouts.is_apart and page.has_settled_links):
             return True
         for node, beat in beats.items():
             received = beat["time"] - overlap

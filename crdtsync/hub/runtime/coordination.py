@@ -13,21 +13,20 @@ With leases:
 from __future__ import annotations
 
 import math
-import threading
-import time
 from collections.abc import Set
 from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
+from crdtsync.hub.kit.terms import Term, token_after
 from crdtsync.hub.leases.coordinator import Lease, Session, View
 from crdtsync.hub.leases.keeper import Keeper
 from crdtsync.hub.leases.settings import coordinator_for
 from crdtsync.hub.runtime.roles import Roles, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
-from crdtsync.hub.terms import Term, token_after
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Scheduler, Steps, Task
 
 RESTART_SECONDS = 3600  # for which a hub that has stopped may come back with its old file
 
@@ -35,7 +34,7 @@ RESTART_SECONDS = 3600  # for which a hub that has stopped may come back with it
 class Coordination(Protocol):
     roles: Roles
 
-    def start(self) -> None: ...
+    def start(self, scheduler: Scheduler) -> None: ...
 
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
         """The roles to run now.  Call it before every heartbeat.
@@ -69,19 +68,19 @@ class ByMajority:
         self._terms: dict[str, Term] = {}
         self._without_cluster: set[str] = set()  # roles whose terms began before the cluster had an id
         self._token, self._interval = 0, heartbeat_interval(config)
-        self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="hub terms", daemon=True)
+        self._task = Task("terms", self._run(), store.clock)
 
-    def start(self) -> None:
-        self._thread.start()
+    def start(self, scheduler: Scheduler) -> None:
+        self._task.start(scheduler)
 
-    def _run(self) -> None:
-        while not self._stopping.wait(self._interval):
+    def _run(self) -> Steps[None]:
+        while not self._task.stopping:
             self._extend()
+            yield self._interval
 
     def _extend(self) -> None:
         for term in list(self._terms.values()):
-            term.extend(math.inf if self.roles.alone else time.monotonic() + self._seconds)
+            term.extend(math.inf if self.roles.alone else self._store.clock.monotonic() + self._seconds)
 
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
         for role in self._terms.keys() - running - ending:
@@ -101,9 +100,9 @@ class ByMajority:
     def _begin_term(self, role: str) -> None:
         if not (cluster := self._cluster()):
             self._without_cluster.add(role)
-        self._token = token_after(self._token, self.roles.highest_token)
-        name = f"{cluster or state.unique_id()}/{self._store.name}/{role}"
-        self._terms[role] = Term(name, self._token, is_lone=self.roles.alone)
+        self._token = token_after(self._token, self.roles.highest_token, clock=self._store.clock)
+        name = f"{cluster or self._store.clock.unique_id()}/{self._store.name}/{role}"
+        self._terms[role] = Term(name, self._token, is_lone=self.roles.alone, clock=self._store.clock)
 
     def _cluster(self) -> str:
         """Its id, which is empty until a second node joins, and different after a restore from a backup."""
@@ -116,9 +115,8 @@ class ByMajority:
         return {}
 
     def stop(self) -> None:
-        self._stopping.set()
-        if self._thread.is_alive():
-            self._thread.join()
+        self._task.stop()
+        self._task.join(self._seconds)
         for term in self._terms.values():
             term.end()
 
@@ -129,7 +127,7 @@ class ByLeases:
         self._rule, self._seconds = f"{config.hub.coordination}/{config.hub.leases.name}", config.hub.failover_after
         self._keeper = Keeper(
             coordinator_for(config),
-            Session(self._me, state.unique_id()),
+            Session(self._me, store.clock.unique_id()),
             name=f"{config.hub.leases.name}/{store.name}",
             seconds=self._seconds,
             interval=heartbeat_interval(config),
@@ -142,14 +140,14 @@ class ByLeases:
         self._renewed = 0.0
         self._heartbeat_time = 0.0  # of this node's last one in the store
 
-    def start(self) -> None:
+    def start(self, scheduler: Scheduler) -> None:
         self._keeper.start()
 
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
         keeper, roles = self._keeper, self.roles
         self._note_heartbeat()
         self._is_able = keeper.is_alive and not keeper.session.is_cut_off
-        self._renewed = time.time() if keeper.is_alive else self._renewed
+        self._renewed = self._store.clock.time() if keeper.is_alive else self._renewed
         self._with_other_rule = self._nodes_with_other_rule()
         wanted = roles.wanted(running, is_able=self._is_able, needs_majority=bool(self._with_other_rule)) - ending
         view = keeper.view
@@ -177,7 +175,7 @@ class ByLeases:
 
     def _is_cut_off(self, view: View) -> bool:
         """It stays so for a while after the better side has shrunk, whose other hubs know more than this one."""
-        now, heard = time.monotonic(), {self._me, *self.roles.alive}
+        now, heard = self._store.clock.monotonic(), {self._me, *self.roles.alive}
         self._unheard_since = {node: self._unheard_since.get(node, now) for node in view.sessions.keys() - heard}
         if any(view.sessions[node].reach > len(heard) for node in self._long_unheard()):
             self._outnumbered_at = now
@@ -185,7 +183,7 @@ class ByLeases:
 
     def _long_unheard(self) -> list[str]:
         """The session of a node that has died can outlast its heartbeat for a moment."""
-        now = time.monotonic()
+        now = self._store.clock.monotonic()
         return sorted(node for node, since in self._unheard_since.items() if now - since >= self._seconds)
 
     def _nodes_with_other_rule(self) -> list[str]:
@@ -195,7 +193,7 @@ class ByLeases:
             for node, beat in self._store.rows.items(state.HEARTBEATS)
             if node != self._me
             and beat.get("coordination") != self._rule
-            and not (beat["stopped"] and time.time() - beat["time"] > RESTART_SECONDS)
+            and not (beat["stopped"] and self._store.clock.time() - beat["time"] > RESTART_SECONDS)
         ]
         members = self._store.node.status(count_lag=False)["members"] if nodes else {}
         return [node for node in nodes if node in members and members[node]["state"] == "member"]

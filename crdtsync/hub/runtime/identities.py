@@ -7,18 +7,18 @@ only one that asks a system while there is a doubt.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity import known, restores
 from crdtsync.hub.identity.guard import QUOTA_SECONDS, Guard
 from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Worker
 
 TICK_SECONDS = 0.25
 MARK_SECONDS = 2.0  # at least between two marks, while there are changes
@@ -31,7 +31,7 @@ CHANGES = (("in", "applied"), ("out", "delivered"))  # outcomes in the statistic
 def expect_witnesses(pipeline: Pipeline) -> None:
     """Call it before any role starts, and before the first heartbeat."""
     beats = [beat["time"] for _, beat in pipeline.state.rows.items(state.HEARTBEATS)]
-    pipeline.witnesses.state_time = min(max(beats, default=math.inf), time.time())
+    pipeline.witnesses.state_time = min(max(beats, default=math.inf), pipeline.clock.time())
     for system in pipeline.config.systems:
         before = known.load(pipeline.state, system)
         if before is not None and (before.left or pipeline.state.rows.get(f"{state.POSITIONS}{system}/stream")):
@@ -70,24 +70,24 @@ class Watcher:
         self._mark_every = MARK_SECONDS if is_cheap else QUOTA_SECONDS
         self._look_every = LOOK_SECONDS if is_cheap else QUOTA_SECONDS
         self._retry_after = RETRY_SECONDS if is_cheap else QUOTA_RETRY_SECONDS
-        self._changes, self._counted_at = pipeline.stats.sum_of(self._outcomes), time.time()
+        self._changes, self._counted_at = pipeline.stats.sum_of(self._outcomes), pipeline.clock.time()
         self._busy = 0.0  # there were changes after this time, which no mark has followed yet
         self._looked_at, self._marked_at = -self._look_every, -self._mark_every
         self._has_failed = False
         self.worker = Worker(pipeline, f"identity/{system}", self._run)
 
-    def _run(self, worker: Worker) -> None:
+    def _run(self, worker: Worker) -> Steps[None]:
         restores.release(self._pipeline, self._system, self._has_read_until)
         if self._guard is not None:
             self._watch(self._guard, is_last=False)
         worker.succeeded()
-        worker.sleep(TICK_SECONDS)
+        yield TICK_SECONDS
         if worker.stopping and self._guard is not None and not (worker.term and worker.term.is_over):
             self._watch(self._guard, is_last=True)
 
     def _watch(self, guard: Guard, *, is_last: bool) -> None:
         self._count_changes()
-        now = time.monotonic()
+        now = self._pipeline.clock.monotonic()
         is_troubled = bool(guard.doubt) or self._has_failed
         if is_last:
             if self._busy and not is_troubled:
@@ -100,7 +100,7 @@ class Watcher:
             self._look(guard, leaves_mark=wants_mark)
 
     def _count_changes(self) -> None:
-        now, changes = time.time(), self._pipeline.stats.sum_of(self._outcomes)
+        now, changes = self._pipeline.clock.time(), self._pipeline.stats.sum_of(self._outcomes)
         if changes != self._changes:
             self._busy = self._counted_at
         self._changes, self._counted_at = changes, now
@@ -113,8 +113,8 @@ class Watcher:
         with suppress(Unavailable), closing(connector):
             if leaves_mark:
                 guard.renew_mark(connector, busy=self._busy)
-                self._busy, self._marked_at = 0, time.monotonic()
+                self._busy, self._marked_at = 0, self._pipeline.clock.monotonic()
             else:
                 guard.check(connector)
             self._has_failed = False
-        self._looked_at = time.monotonic()
+        self._looked_at = self._pipeline.clock.monotonic()

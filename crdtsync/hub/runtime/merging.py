@@ -1,10 +1,9 @@
-"""The threads of the node that merges.  They follow writes through the API, other nodes' edits, and requests."""
+"""The tasks of the node that merges.  They follow writes through the API, other nodes' edits, and requests."""
 
 from __future__ import annotations
 
 import itertools
 import logging
-import time
 from collections.abc import Iterator
 from contextlib import closing, nullcontext
 from functools import partial
@@ -12,28 +11,33 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from crdtsync.hub import state
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.commit.followers import MapFollower
 from crdtsync.hub.config.derived import partitioned_sources
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.logs import queues
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.runtime.concurrency import Concurrency
-from crdtsync.hub.shares import Share
 from crdtsync.hub.spec import STORE
-from crdtsync.hub.state import State
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.feeds import REFRESH_SECONDS
+from crdtsync.hub.tasks.steps import Signal, Steps, Wait
+from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.verification.budget import Budget
 
 if TYPE_CHECKING:
     from crdtsync import ChangeBatch, Consumer
 
 log = logging.getLogger("crdtsync.hub")
 
+LANE = "merge"
 BATCH_SIZE = 500
 REMERGE_SLICE = 250
+LINKS_LOOK = 1.0  # s after which an idle follower of links notes that it is still current
 LINGER = 0.005  # s between batches
 LINGER_OWN = 0.05  # after a batch of only the hub's own writes, which are cheaper to skip in large batches
 
@@ -45,24 +49,25 @@ def consumer_names(entity: str) -> tuple[str, str]:
     return f"hub-records:{entity}", f"hub-links:{entity}"
 
 
-def workers(pipeline: Pipeline, exchange: Exchange | None) -> list[Worker]:
+def workers(pipeline: Pipeline, exchange: Exchange | None, budget: Budget) -> list[Worker]:
     """It needs the `exchange` if the file has partitions."""
-    found = [Worker(pipeline, "merge", partial(_serve, pipeline))]
-    if not pipeline.standing.alone:
+    found = [Worker(pipeline, "merge", partial(_serve, pipeline), lane=LANE)]
+    if not pipeline.layouts.standing.alone:
         concurrency = Concurrency(pipeline)
-        concurrency.look()  # before the systems' threads start
-        found.append(Worker(pipeline, "copies", concurrency.run))
+        concurrency.look()  # before the systems' tasks start
+        found.append(Worker(pipeline, "copies", concurrency.run, lane=LANE))
     for entity in pipeline.config.entities:
-        pipeline.unfollowed.add(entity)
+        pipeline.progress.unfollowed.add(entity)
         if pipeline.state.rows.get(state.POLICIES + entity) is None:
             pipeline.state.rows.put(state.POLICIES + entity, _rules(pipeline, entity))
-        found.append(Worker(pipeline, f"records/{entity}", partial(_follow_records, pipeline, entity)))
-        if not pipeline.standing.alone:  # otherwise every link is merged as it is written
-            found.append(Worker(pipeline, f"links/{entity}", partial(_follow_links, pipeline, entity)))
+        found.append(Worker(pipeline, f"records/{entity}", partial(_follow_records, pipeline, entity), lane=LANE))
+        if not pipeline.layouts.standing.alone:  # otherwise every link is merged as it is written
+            found.append(Worker(pipeline, f"links/{entity}", partial(_follow_links, pipeline, entity), lane=LANE))
         if pipeline.config.entities[entity].sql:
             from crdtsync.hub.derived.deriver import derive  # only a hub that has one loads the query's modules
 
-            found.append(Worker(pipeline, f"derived/{entity}", partial(derive, pipeline, exchange, entity)))
+            job, lane = partial(derive, pipeline, exchange, entity, budget), "" if exchange else "derived"
+            found.append(Worker(pipeline, f"derived/{entity}", job, lane=lane))  # a call to a partition blocks its lane
     if exchange is not None and pipeline.config.partition is not None:
         found += _outlets(pipeline, exchange)
     return found
@@ -82,22 +87,25 @@ def _outlets(pipeline: Pipeline, exchange: Exchange) -> Iterator[Worker]:
 # -- writes through the API
 
 
-def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> None:
+def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
     store, (name, _) = pipeline.state, consumer_names(entity)
     with store.node.consumer(name, f"{entity}:", bucket=store.name, records=True, batch_size=BATCH_SIZE) as consumer:
         pipeline.committer.map_followers[entity] = MapFollower(consumer, entity)
+        consumer.listen((changed := Signal()).set)
         try:
             while not worker.stopping:
-                _merge_next_writes(pipeline, entity, consumer, worker)
+                changed.clear()
+                rest = _merge_next_writes(pipeline, entity, consumer, worker)
+                yield Wait(changed, REFRESH_SECONDS) if rest is None else rest
         finally:
             del pipeline.committer.map_followers[entity]
 
 
-def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> None:
-    batch = consumer.next(timeout=0 if entity in pipeline.unfollowed else WAKE)
-    if batch is None:
-        pipeline.unfollowed.discard(entity)
-        return
+def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> float | None:
+    """Returns the seconds to rest, or None if nothing has changed."""
+    if (batch := consumer.next(timeout=0)) is None:
+        pipeline.progress.unfollowed.discard(entity)
+        return None
     with pipeline.lock if len(batch) else nullcontext():  # a merge writes a ledger's count before the record's row
         written = service_writes(pipeline.state, entity, batch)
     if batch.snapshot_end:  # a snapshot reports no deletions
@@ -107,9 +115,9 @@ def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, work
         consumer.commit()
     worker.succeeded()
     if len(batch) < BATCH_SIZE:
-        pipeline.unfollowed.discard(entity)
-        if len(batch):  # after ignored batches it waits again at once, which spares the commits from reading maps
-            worker.sleep(LINGER if written else LINGER_OWN)
+        pipeline.progress.unfollowed.discard(entity)
+    # After ignored batches it catches up at once, which spares the commits from reading maps.
+    return 0 if len(batch) in (0, BATCH_SIZE) else LINGER if written else LINGER_OWN
 
 
 def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
@@ -152,29 +160,32 @@ def _deleted_maps(store: State, entity: str) -> Iterator[str]:
 # -- other nodes' edits
 
 
-def _follow_links(pipeline: Pipeline, entity: str, worker: Worker) -> None:
+def _follow_links(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
     store, (_, name), prefix = pipeline.state, consumer_names(entity), state.entity_prefix(entity) + "l/"
     with store.node.consumer(name, prefix, bucket=store.name, values=False, batch_size=BATCH_SIZE) as consumer:
         pipeline.committer.link_followers[entity] = consumer
+        consumer.listen((changed := Signal()).set)
         try:
             while not worker.stopping:
-                _merge_next_links(pipeline, entity, consumer, worker)
+                changed.clear()
+                rest = _merge_next_links(pipeline, entity, consumer, worker)
+                yield Wait(changed, LINKS_LOOK) if rest is None else rest
         finally:
             del pipeline.committer.link_followers[entity]
 
 
-def _merge_next_links(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> None:
-    began = time.monotonic()
-    if (batch := consumer.next(timeout=WAKE)) is not None:
+def _merge_next_links(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> float | None:
+    began = pipeline.clock.monotonic()
+    if (batch := consumer.next(timeout=0)) is not None:
         keys = [change.key.removeprefix(consumer.prefix).partition("/")[2] for change in batch]
         _merge(pipeline, entity, dict.fromkeys(keys, 0), all_fields=True)
         if pipeline.merging:
             consumer.commit()
         worker.succeeded()
     if batch is None or len(batch) < BATCH_SIZE:
-        pipeline.links_merged_until[entity] = began
-    if batch is not None and not len(batch):  # it stands for this node's own batches, and there may always be more
-        worker.sleep(LINGER_OWN)
+        pipeline.progress.merged_links.advance(entity, began)
+    # An empty batch stands for this node's own, and there may always be more of those.
+    return None if batch is None else 0 if len(batch) else LINGER_OWN
 
 
 def _merge(pipeline: Pipeline, entity: str, keys: WrittenAt, *, all_fields: bool) -> None:
@@ -222,15 +233,18 @@ def _remerge(pipeline: Pipeline) -> Iterator[bool]:
         rows.put(state.POLICIES + entity, rules)
 
 
-def _serve(pipeline: Pipeline, worker: Worker) -> None:
-    remerging = _remerge(pipeline)
-    with closing(queues.Reader(pipeline.state, queues.MERGE)) as reader:
+def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
+    remerging, arrived = _remerge(pipeline), Signal()
+    with closing(queues.Reader(pipeline.state, queues.MERGE, arrived)) as reader:
         while not worker.stopping:
-            busy = not pipeline.unfollowed and next(remerging, False)
-            for key, request in reader.take(0 if busy else WAKE):
+            busy = not pipeline.progress.unfollowed and next(remerging, False)
+            arrived.clear()
+            for key, request in (entries := reader.take()):
                 with pipeline.lock:
                     if not pipeline.merging:
                         return
                     requests.carry_out(pipeline, request)
                     reader.done([(key, request)])
                 worker.succeeded()
+                yield 0
+            yield 0 if busy or entries else Wait(arrived, WAKE)

@@ -10,16 +10,16 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync import errors
-from crdtsync.hub import codec
+from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.operations import actions, status, verify, views, why
 from crdtsync.hub.operations.partitions import answer, call_name, in_partition
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.shares import partition_of
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.state import State
-from crdtsync.hub.worker import has_record
+from crdtsync.hub.store import codec
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.worker import has_record
 
 if TYPE_CHECKING:
     from crdtsync import Node

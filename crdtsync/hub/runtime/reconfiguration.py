@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import logging
-import time
 from typing import Any
 
 import msgspec
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import state
 from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.routes import consumer_name
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import change_starts, cursors
 from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
 from crdtsync.hub.spec import Entity, HubConfig
+from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -78,7 +77,7 @@ def _forbidden(old: str, was_personal: bool, new: str, personal: bool) -> str:
 
 
 def _has_edited_records(pipeline: Pipeline, entity: str) -> bool:
-    return bool(pipeline.links[entity]) or next(pipeline.state.bucket.keys(f"{entity}:"), None) is not None
+    return bool(pipeline.layouts.links[entity]) or next(pipeline.state.bucket.keys(f"{entity}:"), None) is not None
 
 
 def _has_values(pipeline: Pipeline, entity: str, field: str) -> bool:
@@ -110,7 +109,7 @@ def publish(pipeline: Pipeline) -> None:
     rows.put(state.CONFIG, published | _publish_partitions(pipeline))
     if rows.get(state.FORMAT_KEY) >= 2:
         note_starts(pipeline)
-    for entity, links in pipeline.links.items():
+    for entity, links in pipeline.layouts.links.items():
         rows.put(state.LINKS + entity, links)
     if pipeline.cipher is not None:
         rows.put(state.KEY_CHECK, pipeline.cipher.seal("key", state.KEY_CHECK))
@@ -156,7 +155,7 @@ def note_starts(pipeline: Pipeline) -> None:
     """New flows that deliver every change begin now.  At format 1 they cannot, since the log has no values."""
     for route in pipeline.routes.values():
         if route.flow.deliver == "changes":
-            change_starts.note(pipeline.state, route.flow, route.fingerprint, time.time())
+            change_starts.note(pipeline.state, route.flow, route.fingerprint, pipeline.clock.time())
 
 
 def _plain(value: Any) -> Any:

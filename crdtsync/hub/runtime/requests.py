@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import logging
-import time
 from typing import Any
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits import overlaps
 from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.kept import erasure
@@ -17,11 +17,10 @@ from crdtsync.hub.logs import change_starts
 from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
 from crdtsync.hub.merge.policies import RESOLUTION
 from crdtsync.hub.merge.publishing import publish
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import undoing
+from crdtsync.hub.store import state
 from crdtsync.hub.tracing.context import TraceMark
 from crdtsync.hub.upkeep import pieces
 
@@ -79,7 +78,7 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     """Forget a record: in the store, the sync state and the logs.  Flows then delete it in every target."""
     rows = pipeline.state.rows
     keys = pipeline.change_log.erase(entity, key)  # also from before a rename
-    rows.put(change_starts.ERASURES + entity, state.unique_id())
+    rows.put(change_starts.ERASURES + entity, pipeline.clock.unique_id())
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
         rows.delete_all([prefix + id for id, row in rows.items(prefix) if _is_about(row, entity, key, keys)])
     _erase_examples(pipeline, entity, keys)
@@ -88,14 +87,14 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     for name in names:
         pipeline.event_log.erase(name)
     with pipeline.work() as work:
-        record, now = work.record(entity, key), time.time()
+        record, now = work.record(entity, key), pipeline.clock.time()
         winners = {EXISTS: Winner("forget", now)}
         record.merged = Merged(record.merged.version, erased=True, deleted_at=now, winners=winners)
         record.delete = True
         work.entity(entity).changes += publish(record, None)
         record.merged.traces = [TraceMark(record.merged.version, trace)] if trace else []
-        record.rows |= {prefix + key: None for prefix in pipeline.links[entity]}
-        for prefix in pipeline.links[entity]:
+        record.rows |= {prefix + key: None for prefix in pipeline.layouts.links[entity]}
+        for prefix in pipeline.layouts.links[entity]:
             record.rows |= {overlaps.rows_key(prefix, key): None, overlaps.newcomer_key(prefix, key): None}
         for route in pipeline.routes.values():
             if route.flow.entity == entity and route.flow.inbound and not route.flow.movements:

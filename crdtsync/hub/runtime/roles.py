@@ -10,13 +10,12 @@ With leases no majority is needed, and `crdtsync.hub.runtime.coordination` gets 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Set
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 MERGE = ""  # the role of merging; the others are named like their systems
 
@@ -45,7 +44,7 @@ class Roles:
 
     def wanted(self, held: Set[str], *, is_able: bool = True, needs_majority: bool = True) -> set[str]:
         """The roles that this node should hold now.  That is none unless it `is_able`."""
-        now, beats = time.monotonic(), dict(self._state.rows.items(state.HEARTBEATS))
+        now, beats = self._state.clock.monotonic(), dict(self._state.rows.items(state.HEARTBEATS))
         self.highest_token = max((beat.get("token", 0) for beat in beats.values()), default=0)
         beats.pop(self._me, None)
         alive = {node: beat for node, beat in beats.items() if self._alive(node, beat, now)}

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import logging
 import os
-import time
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.asgi import Listener, tls_context
 from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
-from crdtsync.hub import state
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.config.shops import is_action
+from crdtsync.hub.core.layouts import Standing
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.addresses import note_addresses
 from crdtsync.hub.gate.gatekeeper import Gatekeeper
 from crdtsync.hub.ids.origins import store_origins
@@ -33,18 +32,22 @@ from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.strays import look_for_strays
-from crdtsync.hub.pipeline import Pipeline, Standing
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.runtime.identities import expect_witnesses, with_guard
 from crdtsync.hub.runtime.partitions import PartitionHost
 from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store import state
 from crdtsync.hub.tables.keeper import with_table_keeper
+from crdtsync.hub.tasks.steps import Scheduler, Steps
+from crdtsync.hub.tasks.threads import Threads
+from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.tracing.startup import spans_for
 from crdtsync.hub.upkeep import Upkeep
+from crdtsync.hub.verification.budget import Budget
 from crdtsync.hub.verification.verifier import Verifier
-from crdtsync.hub.worker import Worker
+from crdtsync.listener.asgi import Listener, tls_context
 
 if TYPE_CHECKING:
     from crdtsync import Node
@@ -54,13 +57,25 @@ log = logging.getLogger("crdtsync.hub")
 STOP_SECONDS = 5  # a call to a system that takes longer is abandoned; it is repeated after the next start
 
 
-def run(node: Node, config: HubConfig | str | os.PathLike[str], *, places_partitions: bool = True) -> Hub:
+def run(
+    node: Node,
+    config: HubConfig | str | os.PathLike[str],
+    *,
+    places_partitions: bool = True,
+    scheduler: Scheduler | None = None,
+) -> Hub:
     """Start a hub on an open node, from a hub file or its loaded form.  Stop it before closing the node.
 
     It runs the partitions whose buckets the node holds.  With `places_partitions` it first adds all of those.
+    `scheduler` steps its tasks in place of threads, as the simulator does.
     Raises ConfigError and ListenFailed.  A system that is down is no error: the hub keeps trying.
     """
-    return Hub(node, config if isinstance(config, HubConfig) else load(config), places_partitions=places_partitions)
+    return Hub(
+        node,
+        config if isinstance(config, HubConfig) else load(config),
+        places_partitions=places_partitions,
+        scheduler=scheduler,
+    )
 
 
 def run_partitions(node: Node, config: HubConfig) -> PartitionHost:
@@ -78,13 +93,19 @@ class Hub:
     """A context manager.  `address` is the `host:port` at which it receives webhooks, or empty."""
 
     def __init__(
-        self, node: Node, config: HubConfig, *, places_partitions: bool = True, _exchange: Exchange | None = None
+        self,
+        node: Node,
+        config: HubConfig,
+        *,
+        places_partitions: bool = True,
+        scheduler: Scheduler | None = None,
+        _exchange: Exchange | None = None,
     ) -> None:
         file, config = config, config if config.partition is not None else layout.main_part(config)
         self.node, self.config, self.pipeline = node, file, Pipeline(node, config, spans_for(config, node.name))
         self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
-        self._exchange = _exchange
-        self.pipeline.stop_merging()
+        self._exchange, self._scheduler = _exchange, scheduler or Threads()
+        self.pipeline.layouts.stop_merging()
         reconfiguration.check(self.pipeline)
         store_origins(config, self.pipeline.state)
         note_starts(config, self.pipeline.state)
@@ -92,9 +113,10 @@ class Hub:
         self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending
-        self._stopped, self._started = False, time.time()
+        self._stopped, self._started = False, self.pipeline.clock.time()
         self._other_hubs = upgrade.OtherHubs(self.pipeline.state)
         self._awaited: list[str] = []  # the nodes that keep the state at an earlier format
+        self._budget = Budget()  # for all verification on this node
         self._apps: list[WebhookApp] = []
         self._server = self._listen()
         self.address = self._server.address if self._server else ""
@@ -109,12 +131,12 @@ class Hub:
                 self.partitions = _partition_host(node, file)
                 self._exchange = self.partitions.exchange
                 self.partitions.start(places=places_partitions)
-            self._coordination.start()
+            self._coordination.start(self._scheduler)
             self._beat()
         except BaseException:
             self._shut_down()
             raise
-        self._supervisor.start()
+        self._supervisor.start(self._scheduler)
         for name, system in config.systems.items():
             if system.nodes and not {node.name, *node.members()}.intersection(system.nodes):
                 place = config.where("systems", name, "nodes")
@@ -181,19 +203,19 @@ class Hub:
             self._server.close()
         for app in self._apps:
             app.inbox.close()
-        deadline = time.monotonic() + STOP_SECONDS
+        deadline = self.pipeline.clock.monotonic() + STOP_SECONDS
         for worker in workers:
-            worker.join(deadline - time.monotonic())
+            worker.join(deadline - self.pipeline.clock.monotonic())
         self._held, self._released = {}, {}
         if self.partitions is not None:
             self.partitions.stop()
         self._coordination.stop()
-        self.pipeline.stop_merging()
+        self.pipeline.layouts.stop_merging()
         if self.pipeline.spans:
             self.pipeline.spans.tracer.close()
 
-    def _supervise(self, worker: Worker) -> None:
-        worker.sleep(heartbeat_interval(self.config))
+    def _supervise(self, worker: Worker) -> Steps[None]:
+        yield heartbeat_interval(self.config)
         if not worker.stopping:
             self._beat()
             self._upkeep.sample()
@@ -203,7 +225,7 @@ class Hub:
         self._release(set())
         terms = self._coordination.terms(set(self._held), set(self._released))
         wanted, alone = set(terms), self._coordination.roles.alone
-        if alone != self.pipeline.standing.alone and MERGE in self._held:
+        if alone != self.pipeline.layouts.standing.alone and MERGE in self._held:
             wanted.discard(MERGE)  # to start again with the threads that several hubs need
         self._release(set(self._held) - wanted)
         starting = sorted(wanted - set(self._held) - set(self._released))
@@ -212,12 +234,12 @@ class Hub:
         self.pipeline.change_log.keeps_values = format >= 2
         if not alone:
             self.pipeline.change_log.leave_overtaken_segments()
-        self.pipeline.take_standing(Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE})))
+        self.pipeline.layouts.take_standing(Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE})))
         for role in starting:
             self._held[role] = self._workers(role)
             for worker in self._held[role]:
                 worker.term = terms[role]
-                worker.start()
+                worker.start(self._scheduler)
             log.log(logging.DEBUG if alone else logging.INFO, "This node %s", f"runs {role}" if role else "merges")
         for app in self._apps:
             app.inbox.recount()
@@ -238,7 +260,7 @@ class Hub:
         """The format of the state.  The node that merges raises it once every hub can read the latest."""
         store = self.pipeline.state
         stored: int = store.rows.get(state.FORMAT_KEY, state.FORMAT)
-        format = max(stored, self.pipeline.standing.format)
+        format = max(stored, self.pipeline.layouts.standing.format)
         if stored < format:  # an old hub has started from an earlier copy of the state, and written its own format
             store.rows.put(state.FORMAT_KEY, format)
         self._awaited = self._other_hubs.awaited() if format < state.FORMAT else []
@@ -251,11 +273,10 @@ class Hub:
         pipeline = self.pipeline
         if role == MERGE:
             reconfiguration.drop_leftovers(pipeline)
-            upkeep = Worker(pipeline, "upkeep", self._upkeep.run)
             found = [
-                *merging.workers(pipeline, self._exchange),
-                upkeep,
-                Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline)),
+                *merging.workers(pipeline, self._exchange, self._budget),
+                *self._upkeep.workers(),
+                Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline), lane="upkeep"),
             ]
             if self.partitions is not None:
                 found.append(Worker(pipeline, "strays", partial(look_for_strays, self.config)))
@@ -284,13 +305,13 @@ class Hub:
         gatekeeper = Gatekeeper(pipeline, role, source, deliveries.values())
         workers += [gatekeeper.worker] if gatekeeper.is_needed else []
         workers += restorers(pipeline, role)
-        verifier = Verifier(pipeline, role, source, deliveries, pipeline.budget)
+        verifier = Verifier(pipeline, role, source, deliveries, self._budget)
         workers = with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
         return with_guard(pipeline, role, workers, source)
 
     def _write_heartbeat(self) -> None:
         beat = {
-            "time": time.time(),
+            "time": self.pipeline.clock.time(),
             "seen": heartbeats.times_seen(self.pipeline.state),
             "started": self._started,
             "stopped": self._stopped,

@@ -6,21 +6,20 @@ is left alone too.
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.commit.batches import REFUSED
+from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.links.edit import EXISTS, INITIAL
 from crdtsync.hub.logs import undo_log
 from crdtsync.hub.logs.undo_log import FieldStep, MovementStep, Outcome, Skipped, Step
 from crdtsync.hub.merge.merger import Merger
 from crdtsync.hub.merge.policies import UNDO
-from crdtsync.hub.pages import Invalid
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 
 SKIPPED_LISTED = 100
 AFTER_COUNT = 0.001  # s; dates a movement after a count whose system has a fast clock
@@ -62,11 +61,11 @@ def _apply(pipeline: Pipeline, id: str, entity: str, steps: list[Step], part: in
     keys = [step.key for step in steps]
     with pipeline.work() as work:  # services and other nodes may have made edits that are not merged yet
         for record in work.records(entity, keys):
-            record.touch(() if pipeline.standing.alone else None)
+            record.touch(() if pipeline.layouts.standing.alone else None)
     with pipeline.work() as work:
         outcome = _outcome_in(work, id, part)
         for step, record in zip(steps, work.records(entity, keys), strict=True):
-            record.cause.system, record.cause.correlation, record.cause.time = UNDO, id, time.time()
+            record.cause.system, record.cause.correlation, record.cause.time = UNDO, id, pipeline.clock.time()
             _RecordUndo(pipeline.mergers[entity], work, record, outcome).apply(step)
 
 
@@ -80,7 +79,7 @@ def _give_up(pipeline: Pipeline, id: str, entity: str, steps: list[Step], reason
 def _outcome_in(work: Work, id: str, part: int | None) -> Outcome:
     """The undo's outcome, which the unit of work will store."""
     outcome = work.late[undo_log.OUTCOMES + id] = undo_log.outcome(work.state, id)
-    outcome.time = time.time()
+    outcome.time = work.clock.time()
     if part is not None:
         outcome.parts, outcome.last_part = outcome.parts + 1, part
     return outcome
@@ -113,7 +112,7 @@ class _RecordUndo:
         elif step.action == "restore":
             self._restore(step)
         else:
-            self._merger.overrule(self._work, self._record, EXISTS, False, time.time())
+            self._merger.overrule(self._work, self._record, EXISTS, False, self._work.clock.time())
             self._counts.deleted += 1
 
     def _revert(self, name: str, field: FieldStep, record_has_changed: bool) -> None:
@@ -127,7 +126,7 @@ class _RecordUndo:
             self._counts.fields += 1
 
     def _restore(self, step: Step) -> None:
-        at = self._merger.overrule(self._work, self._record, EXISTS, True, time.time())
+        at = self._merger.overrule(self._work, self._record, EXISTS, True, self._work.clock.time())
         for name, field in step.fields.items():
             self._set(name, field.value, at)
         self._counts.restored += 1
@@ -155,7 +154,7 @@ class _RecordUndo:
         if counted_at > movement.valid_until:
             self._skip(name, "counted after the plan was made")
             return
-        level, at = ledger.value, max(time.time(), counted_at + AFTER_COUNT)
+        level, at = ledger.value, max(self._work.clock.time(), counted_at + AFTER_COUNT)
         ledger.post(undo_log.ID_PREFIX + movement.reverses, movement.amount, at=at)
         if ledger.value == level:
             self._skip(name, "already undone")

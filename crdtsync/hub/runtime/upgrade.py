@@ -13,17 +13,17 @@ from __future__ import annotations
 
 import itertools
 import logging
-import time
 from typing import Any
 
 from msgspec import Struct
 
-from crdtsync.hub import state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import cursors
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.runtime import reconfiguration
-from crdtsync.hub.state import State
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -52,7 +52,7 @@ class OtherHubs:
 
         One that is out of reach may come back with the old version, and its own copy of the state would let that start.
         """
-        beats, now = dict(self._store.rows.items(state.HEARTBEATS)), time.monotonic()
+        beats, now = dict(self._store.rows.items(state.HEARTBEATS)), self._store.clock.monotonic()
         beats.pop(self._store.node.name, None)
         members = self._store.node.status(count_lag=False)["members"] if beats else {}
         names = [name for name in beats if name in members and members[name]["state"] == "member"]
@@ -63,7 +63,10 @@ class OtherHubs:
     def _may_run_old_hub(self, name: str, beat: dict[str, Any], now: float) -> bool:
         if beat.get("format", 1) >= state.FORMAT:
             return False
-        return bool(time.time() - beat["time"] < RETIRED_AFTER or now - self._in_reach_since[name] < STARTING_SECONDS)
+        return bool(
+            self._store.clock.time() - beat["time"] < RETIRED_AFTER
+            or now - self._in_reach_since[name] < STARTING_SECONDS
+        )
 
 
 def raise_format(pipeline: Pipeline) -> None:
@@ -78,12 +81,12 @@ def raise_format(pipeline: Pipeline) -> None:
     log.info("The hub's state has format %d now. Earlier versions of crdtsync cannot run this hub.", state.FORMAT)
 
 
-def convert(pipeline: Pipeline, worker: Worker) -> None:
+def convert(pipeline: Pipeline, worker: Worker) -> Steps[None]:
     """The job of a thread on the node that merges."""
-    started = time.monotonic()
+    started = pipeline.clock.monotonic()
     converted = any(_convert_slice(pipeline, entity) for entity in pipeline.config.entities)
     worker.succeeded()
-    worker.sleep(REST_FACTOR * (time.monotonic() - started) if converted else 5 * WAKE)
+    yield REST_FACTOR * (pipeline.clock.monotonic() - started) if converted else 5 * WAKE
 
 
 def _convert_slice(pipeline: Pipeline, entity: str) -> bool:

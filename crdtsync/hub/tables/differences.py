@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from crdtsync.hub.catalogue import Column, TableDefinition
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit.catalogue import Column, TableDefinition
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.tables.likeness import Likeness
 

@@ -3,25 +3,25 @@
 from __future__ import annotations
 
 import logging
-import time
 from dataclasses import replace
 
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub import state
-from crdtsync.hub.catalogue import Catalogue, Column, TableDefinition
 from crdtsync.hub.config.checks import connector_with_state, new_connector
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.checks import require_known
+from crdtsync.hub.kit.catalogue import Catalogue, Column, TableDefinition
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.operations import actions
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
 from crdtsync.hub.tables.differences import Differences
 from crdtsync.hub.tables.likeness import Likeness, new_tables
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -56,19 +56,21 @@ def with_table_keeper(pipeline: Pipeline, system: str, workers: list[Worker]) ->
 class TableKeeper:
     def __init__(self, pipeline: Pipeline, system: str, flows: list[Flow]) -> None:
         self._pipeline, self._store, self._system, self._flows = pipeline, pipeline.state, system, flows
-        self.worker = Worker(pipeline, f"tables/{system}", self._run, system)
+        self.worker = Worker(pipeline, f"tables/{system}", self._run, system, lane=f"care/{system}")
         self.has_begun = False
         self._model_systems: dict[str, Connector] = {}
         self._missing_since: dict[str, float] = {}  # by flow
 
-    def _run(self, worker: Worker) -> None:
+    def _run(self, worker: Worker) -> Steps[None]:
         try:
             while not worker.stopping:
-                started = time.monotonic()
+                started = self._pipeline.clock.monotonic()
                 self._look(worker.connector.catalogue())
                 self.has_begun = True
                 worker.succeeded()
-                worker.sleep(min(max(LOOK_SECONDS, REST_FACTOR * (time.monotonic() - started)), LOOK_SECONDS_MAX))
+                yield (
+                    min(max(LOOK_SECONDS, REST_FACTOR * (self._pipeline.clock.monotonic() - started)), LOOK_SECONDS_MAX)
+                )
         finally:
             while self._model_systems:
                 self._model_systems.popitem()[1].close()
@@ -123,7 +125,7 @@ class TableKeeper:
 
     def _note_vanished(self, flow: Flow) -> None:
         """After a gap of this kind, only a person can have the missing rows deleted elsewhere."""
-        self._missing_since[flow.name] = time.monotonic()
+        self._missing_since[flow.name] = self._pipeline.clock.monotonic()
         reason = f"The table {flow.resource} has vanished from {self._system}."
         log.warning("%s The hub creates it again unless it is back in %.0f s.", reason, VANISHED_SECONDS)
         with self._pipeline.lock:
@@ -163,7 +165,7 @@ class TableKeeper:
 
     def _is_due(self, flow: Flow) -> bool:
         since = self._missing_since.get(flow.name)
-        return since is None or time.monotonic() - since >= VANISHED_SECONDS
+        return since is None or self._pipeline.clock.monotonic() - since >= VANISHED_SECONDS
 
     def _create(
         self, catalogue: Catalogue, missing: list[Likeness], present: list[Likeness], tables: dict[str, TableDefinition]

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from crdtsync.hub import expressions
-from crdtsync.hub.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.spec import Field, Flow
 
 KINDS: dict[str, ColumnKind] = {  # by the type of a field

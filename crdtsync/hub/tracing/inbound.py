@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 
 from opentelemetry.trace import Span, SpanKind
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pages import Arrival, Finding
 from crdtsync.hub.logs import queues
 from crdtsync.hub.merge.merger import Merger
-from crdtsync.hub.pages import Arrival, Finding
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import STORE
+from crdtsync.hub.store import state
 from crdtsync.hub.tracing import context
 from crdtsync.hub.tracing.tracer import Tracer, context_of, fail, parse
 

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 from opentelemetry.trace import Span, SpanKind
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.records.stored import read_traces
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import State
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tracing import context
 from crdtsync.hub.tracing.tracer import Tracer, context_of, fail
 

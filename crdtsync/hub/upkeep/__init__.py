@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import time
 from functools import partial
 
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs.metrics import Recorder
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.tasks.worker import Job, Worker
 from crdtsync.hub.upkeep.escalation import Escalator
 from crdtsync.hub.upkeep.pieces import remove_unused
 from crdtsync.hub.upkeep.references import replay_unblocked
 from crdtsync.hub.upkeep.retention import Retainer
-from crdtsync.hub.worker import WAKE, Worker
-
-JOIN_SECONDS = 2
 
 
 class Upkeep:
@@ -28,23 +25,13 @@ class Upkeep:
         """Called when the hub stops."""
         self._recorder.record()
 
-    def run(self, worker: Worker) -> None:
-        """Runs while this node merges.  Each job has a thread, so that a slow one delays no other."""
+    def workers(self) -> list[Worker]:
+        """Of the node that merges.  Escalation waits for other machines, so it has a lane of its own."""
         pipeline, config = self._pipeline, self._pipeline.config
-        jobs = [Worker(pipeline, "retention", Retainer(pipeline).run)]
-        jobs.append(Worker(pipeline, "large values", partial(remove_unused, pipeline)))
-        if config.hub.escalation:
-            jobs.append(Worker(pipeline, "escalation", Escalator(pipeline).run))
+        jobs: dict[str, Job] = {"retention": Retainer(pipeline).run, "large values": partial(remove_unused, pipeline)}
         if any(field.references for entity in config.entities.values() for field in entity.fields.values()):
-            jobs.append(Worker(pipeline, "references", partial(replay_unblocked, pipeline)))
-        for job in jobs:
-            job.start()
-        while not worker.stopping:
-            worker.error = " ".join(f"{job.name}: {job.error}" for job in jobs if job.error)
-            worker.state = "retrying" if worker.error else "running"
-            worker.sleep(WAKE)
-        for job in jobs:
-            job.stop()
-        deadline = time.monotonic() + JOIN_SECONDS
-        for job in jobs:
-            job.join(deadline - time.monotonic())
+            jobs["references"] = partial(replay_unblocked, pipeline)
+        workers = [Worker(pipeline, name, job, lane="upkeep") for name, job in jobs.items()]
+        if config.hub.escalation:
+            workers.append(Worker(pipeline, "escalation", Escalator(pipeline).run))
+        return workers

@@ -7,20 +7,21 @@ The conflict's row lists what was delivered, so a notice is sent at least once, 
 from __future__ import annotations
 
 import logging
-import time
 from collections import Counter
 from contextlib import closing
 from typing import Any
 
-from crdtsync.hub import jsontext, state
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient
 from crdtsync.hub.connectors.standard_webhooks import sign
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.views import shown_conflict
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Escalation
-from crdtsync.hub.worker import DEFAULTS, Worker, backoff
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import DEFAULTS, Worker, backoff
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -53,17 +54,17 @@ class Escalator:
         self._pipeline, self._rows = pipeline, pipeline.state.rows
         self._levels = [Level(number, spec) for number, spec in enumerate(pipeline.config.hub.escalation, 1)]
 
-    def run(self, worker: Worker) -> None:
+    def run(self, worker: Worker) -> Steps[None]:
         with closing(HttpClient(timeout=TIMEOUT)) as client:
             while not worker.stopping:
-                began, now = time.thread_time(), time.time()
+                began, now = self._pipeline.clock.processor_time(), self._pipeline.clock.time()
                 rows = [row for _, row in self._rows.items(state.OPEN_CONFLICTS)]
-                searched = time.thread_time() - began
+                searched = self._pipeline.clock.processor_time() - began
                 for level in self._levels:
-                    if time.monotonic() >= level.retry_at:
+                    if self._pipeline.clock.monotonic() >= level.retry_at:
                         self._serve(worker, client, level, [row for row in rows if level.due(row, now)])
                 worker.error = " ".join(level.error for level in self._levels if level.error)
-                worker.sleep(max(INTERVAL, REST_FACTOR * searched))
+                yield max(INTERVAL, REST_FACTOR * searched)
 
     def _serve(self, worker: Worker, client: HttpClient, level: Level, rows: list[Row]) -> None:
         rows.sort(key=lambda row: (level.refused[row["id"]], -row["priority"], row["deadline"]))
@@ -71,7 +72,7 @@ class Escalator:
             row = self._rows.get(state.OPEN_CONFLICTS + id)
             if worker.stopping or row is None:
                 continue
-            kind = level.due(row, time.time())
+            kind = level.due(row, self._pipeline.clock.time())
             try:
                 self._send(client, level, kind, row)
             except (Unavailable, ValueError) as error:
@@ -88,7 +89,9 @@ class Escalator:
         entity, url = self._pipeline.config.entities.get(row["entity"]), level.spec.url
         personal = entity is not None and row["field"] in entity.fields and entity.fields[row["field"]].pii
         conflict = shown_conflict(row, personal=personal) | {"level": level.number}
-        body = jsontext.dumps({"type": f"conflict.{kind}", "timestamp": instant(time.time()), "data": conflict})
+        body = jsontext.dumps(
+            {"type": f"conflict.{kind}", "timestamp": instant(self._pipeline.clock.time()), "data": conflict}
+        )
         id = f"{row['id']}-{kind}-{level.number}"
         headers = sign(level.spec.secret, id, body) if level.spec.secret else {"webhook-id": id}
         try:
@@ -104,4 +107,6 @@ class Escalator:
             log.warning("Escalation: %s", message)
         level.error, level.failures = message, level.failures + 1
         level.refused[id] += 1
-        level.retry_at = time.monotonic() + max(backoff(DEFAULTS, level.failures), getattr(error, "retry_after", 0))
+        level.retry_at = self._pipeline.clock.monotonic() + max(
+            backoff(DEFAULTS, level.failures, self._pipeline.clock.random), getattr(error, "retry_after", 0)
+        )

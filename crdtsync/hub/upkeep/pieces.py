@@ -6,21 +6,21 @@ that only the change log or a closed conflict mentions is history.  Those are ke
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 import zstandard
 
-from crdtsync.hub import codec, state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kept import pages as kept_pages
 from crdtsync.hub.logs import queues, undo_log
 from crdtsync.hub.logs.change_log import LogPage
 from crdtsync.hub.operations.reading import chunks
-from crdtsync.hub.pieces import Head, Pieces, Reference, ids_in
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.state import Rows, State
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pieces import Head, Pieces, Reference, ids_in
+from crdtsync.hub.store.state import Rows, State
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Worker
 
 SLICE = 100  # rows
 INTERVAL_MIN, INTERVAL_MAX = 0.2, 600  # s between searches
@@ -42,12 +42,12 @@ class _Uses(NamedTuple):
     history: dict[str, float]  # by id, when the change log last mentioned it; 0 if only a conflict does
 
 
-def remove_unused(pipeline: Pipeline, worker: Worker) -> None:
-    kept, began = pipeline.config.hub.retention.changes, time.thread_time()
+def remove_unused(pipeline: Pipeline, worker: Worker) -> Steps[None]:
+    kept, began = pipeline.config.hub.retention.changes, pipeline.clock.processor_time()
     grace, store = min(kept, GRACE_MAX), pipeline.state
     _remove(pipeline, lambda head: _is_past_grace(store, head, grace), lambda: worker.stopping)
     worker.succeeded()
-    worker.sleep(max(INTERVAL_MIN, min(kept / 10, INTERVAL_MAX), REST_FACTOR * (time.thread_time() - began)))
+    yield (max(INTERVAL_MIN, min(kept / 10, INTERVAL_MAX), REST_FACTOR * (pipeline.clock.processor_time() - began)))
 
 
 def erase(pipeline: Pipeline, record: str) -> None:
@@ -59,7 +59,7 @@ def erase(pipeline: Pipeline, record: str) -> None:
 def _is_past_grace(store: State, head: Head, grace: float) -> bool:
     """Another hub's heartbeat tells up to when this node has that hub's rows."""
     beat = store.rows.get(state.HEARTBEATS + head.node) if head.node != store.writer else None
-    now = time.time()
+    now = store.clock.time()
     known_until = now if beat is None or beat["stopped"] else max(beat["time"], now - ABSENCE_MAX)
     return bool(head.written + grace < known_until)
 

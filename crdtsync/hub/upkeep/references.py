@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import logging
-import time
 
-from crdtsync.hub import state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import requeue
 from crdtsync.hub.operations.reading import is_key
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -18,8 +18,8 @@ INTERVAL = 0.5
 REST_FACTOR = 10  # with very many dead letters, searching them takes at most a tenth of the time
 
 
-def replay_unblocked(pipeline: Pipeline, worker: Worker) -> None:
-    store, began = pipeline.state, time.thread_time()
+def replay_unblocked(pipeline: Pipeline, worker: Worker) -> Steps[None]:
+    store, began = pipeline.state, pipeline.clock.processor_time()
     read = {flow.system for flow in pipeline.config.flows if flow.inbound}
     ready = [
         (row["time"], id)
@@ -27,7 +27,7 @@ def replay_unblocked(pipeline: Pipeline, worker: Worker) -> None:
         if row["waits_for"] and queues.is_kept(store, row["payload"]) and row["system"] in read
         if is_key(row["waits_for"].partition(":")[2]) and row["waits_for"] in store.bucket
     ]
-    searched = time.thread_time() - began
+    searched = pipeline.clock.processor_time() - began
     for _, id in sorted(ready):
         with pipeline.lock:
             if worker.stopping:
@@ -37,4 +37,4 @@ def replay_unblocked(pipeline: Pipeline, worker: Worker) -> None:
     if ready:
         log.info("Quarantined events replayed because their referenced records have arrived: %d", len(ready))
     worker.succeeded()
-    worker.sleep(max(INTERVAL, REST_FACTOR * searched))
+    yield max(INTERVAL, REST_FACTOR * searched)

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
-from crdtsync.hub import state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.logs import cursors, metrics, undo_log
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.posted import Posted
 from crdtsync.hub.records.stored import read_merged
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Job, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -30,7 +30,7 @@ class Retainer:
         self._pipeline, self._store, self._keep = pipeline, pipeline.state, pipeline.config.hub.retention
         keep = self._keep
         # Each sweep runs ten times within its period, and at least this often.
-        self._intervals: dict[Callable[[Worker], None], float] = {
+        self._intervals: dict[Job, float] = {
             self._events: min(keep.events / 10, 60),
             self._changes: min(keep.changes / 10, 5),
             self._undos: min(keep.changes / 10, 3600),
@@ -43,20 +43,23 @@ class Retainer:
             self._intervals[self._dead_letters] = min(keep.dead_letters / 10, 3600)
         self._due = dict.fromkeys(self._intervals, 0.0)
 
-    def run(self, worker: Worker) -> None:
+    def run(self, worker: Worker) -> Steps[None]:
         for sweep, interval in self._intervals.items():
-            if time.monotonic() >= self._due[sweep] and not worker.stopping:
-                self._due[sweep] = time.monotonic() + max(interval, INTERVAL_MIN)  # first: a failure holds up no other
-                sweep(worker)
+            if self._pipeline.clock.monotonic() >= self._due[sweep] and not worker.stopping:
+                # It comes first, so that a sweep which fails holds up no other.
+                self._due[sweep] = worker.clock.monotonic() + max(interval, INTERVAL_MIN)
+                yield from sweep(worker) or ()
         worker.succeeded()
-        worker.sleep(min(self._due.values()) - time.monotonic())
+        yield min(self._due.values()) - self._pipeline.clock.monotonic()
 
     def _events(self, worker: Worker) -> None:
         self._pipeline.event_log.trim(self._keep.events, self._keep.events_max)
 
     def _changes(self, worker: Worker) -> None:
         change_log = self._pipeline.change_log
-        for keys in chunks(change_log.expired(time.time() - self._keep.changes, self._keep.changes_bytes_max), SLICE):
+        for keys in chunks(
+            change_log.expired(self._pipeline.clock.time() - self._keep.changes, self._keep.changes_bytes_max), SLICE
+        ):
             with self._pipeline.lock:  # an erasure must not write a removed page back
                 change_log.remove(keys)
             if worker.stopping:
@@ -73,13 +76,13 @@ class Retainer:
                 with self._pipeline.lock:
                     change_log.drop_if_empty(entity, segment, end)
 
-    def _undos(self, worker: Worker) -> None:
+    def _undos(self, worker: Worker) -> Steps[None]:
         for prefix in (undo_log.REQUESTS, undo_log.OUTCOMES):
-            self._expire(worker, prefix, undo_log.time_of, time.time() - self._keep.changes)
-        jobs.expire(self._store, time.time() - self._keep.changes)
+            yield from self._expire(worker, prefix, undo_log.time_of, self._pipeline.clock.time() - self._keep.changes)
+        jobs.expire(self._store, self._pipeline.clock.time() - self._keep.changes)
 
     def _kept_rows(self, worker: Worker) -> None:
-        cutoff = time.time() - self._keep.changes
+        cutoff = self._pipeline.clock.time() - self._keep.changes
         expired = pages.expired(self._store, cutoff, self._keep.changes_bytes_max)
         if any(name.time >= cutoff and not name.follows for name in expired):
             log.warning(
@@ -93,19 +96,21 @@ class Retainer:
                 return
 
     def _metrics(self, worker: Worker) -> None:
-        logs, cutoff = self._store.logs, time.time() - self._keep.metrics - 60
+        logs, cutoff = self._store.logs, self._pipeline.clock.time() - self._keep.metrics - 60
         keys = logs.bucket.keys(state.METRICS)
         logs.delete_all(key for key in keys if metrics.minute_of(key.removeprefix(state.METRICS)) < cutoff)
 
-    def _conflicts(self, worker: Worker) -> None:
-        self._expire(worker, state.CLOSED_CONFLICTS, itemgetter("closed"), time.time() - self._keep.conflicts)
+    def _conflicts(self, worker: Worker) -> Steps[None]:
+        yield from self._expire(
+            worker, state.CLOSED_CONFLICTS, itemgetter("closed"), self._pipeline.clock.time() - self._keep.conflicts
+        )
 
-    def _dead_letters(self, worker: Worker) -> None:
-        cutoff = time.time() - self._keep.dead_letters
-        if count := self._expire(worker, state.DEAD_LETTERS, itemgetter("time"), cutoff):
+    def _dead_letters(self, worker: Worker) -> Steps[None]:
+        cutoff = self._pipeline.clock.time() - self._keep.dead_letters
+        if count := (yield from self._expire(worker, state.DEAD_LETTERS, itemgetter("time"), cutoff)):
             log.warning("Dead letters dropped because they are older than retention.dead_letters: %d", count)
 
-    def _expire(self, worker: Worker, prefix: str, time_of: Callable[[Any], float], cutoff: float) -> int:
+    def _expire(self, worker: Worker, prefix: str, time_of: Callable[[Any], float], cutoff: float) -> Steps[int]:
         """Delete the rows whose time is before the cutoff.  Returns their number."""
         rows, count = self._store.rows, 0
         for some in chunks(rows.items(prefix), SLICE):
@@ -114,27 +119,27 @@ class Retainer:
                     old = [key for key in old if (row := rows.get(key)) and time_of(row) < cutoff]
                     rows.delete_all(old)
                 count += len(old)
-            worker.sleep(REST)
+            yield REST
             if worker.stopping:
                 break
         return count
 
-    def _movements(self, worker: Worker) -> None:
+    def _movements(self, worker: Worker) -> Steps[None]:
         """Ledgers first: a document that is forgotten while its movements still count could be posted twice."""
         entities = {
             name: merger.fields.stored_ledgers
             for name, merger in self._pipeline.mergers.items()
             if merger.fields.ledgers
         }
-        cutoff = time.time() - max(self._keep.movements, self._longest_absence() if entities else 0)
+        cutoff = self._pipeline.clock.time() - max(self._keep.movements, self._longest_absence() if entities else 0)
         for entity, ledgers in entities.items():
             for keys in chunks(record_keys(self._store, entity), SLICE):
                 for key in keys:
                     self._fold(entity, key, ledgers, cutoff)
-                worker.sleep(REST)
+                yield REST
                 if worker.stopping:
                     return
-        self._expire(worker, state.DOCUMENTS, lambda row: Posted.of(row).changed_at, cutoff)
+        yield from self._expire(worker, state.DOCUMENTS, lambda row: Posted.of(row).changed_at, cutoff)
 
     def _longest_absence(self) -> float:
         """A till that is offline has movements that folding would supersede."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-import time
+
+from crdtsync.support.clock import Clock
 
 SHARE = 0.05  # of one core for all systems of a node together, and of each system's own time
 PAGE_PAUSE = 10.0  # s between the pages of a system that has a quota: a twentieth of two requests a second
@@ -16,7 +17,7 @@ class Budget:
         self._lock, self._free_at = threading.Lock(), 0.0
 
     def spend(self, began: float, cpu_seconds: float) -> float:
-        """Returns the time of `time.monotonic` by which a step is paid for."""
+        """Returns the time of `Clock.monotonic` by which a step is paid for."""
         with self._lock:
             self._free_at = max(self._free_at, began) + cpu_seconds / SHARE
             return self._free_at
@@ -25,21 +26,21 @@ class Budget:
 class Pace:
     """Measures the steps of one pass, on its own thread."""
 
-    def __init__(self, budget: Budget) -> None:
-        self._budget = budget
+    def __init__(self, budget: Budget, clock: Clock) -> None:
+        self._budget, self._clock = budget, clock
         self.begin_step()
 
     def begin_step(self) -> None:
-        self._began, self._cpu = time.monotonic(), time.thread_time()
+        self._began, self._cpu = self._clock.monotonic(), self._clock.processor_time()
 
     def leave_out(self, seconds: float) -> None:
         """Time for which the step has only waited."""
         self._began += seconds
 
     def end_step(self, *, used_quota: bool) -> float:
-        """Returns the time of `time.monotonic` until which to rest."""
-        now = time.monotonic()
-        paid_at = self._budget.spend(self._began, time.thread_time() - self._cpu)
+        """Returns the time of `Clock.monotonic` until which to rest."""
+        now = self._clock.monotonic()
+        paid_at = self._budget.spend(self._began, self._clock.processor_time() - self._cpu)
         if used_quota:
             return max(paid_at, now + PAGE_PAUSE)
         return max(paid_at, self._began + (now - self._began) / SHARE)

@@ -6,12 +6,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from crdtsync.hub.connector import Connector
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.operations.comparison import Comparison, Mismatch
 from crdtsync.hub.operations.listing import Known, Listed
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.verification.attempts import Attempts, is_worth_a_repair
 from crdtsync.hub.verification.repairs import Repairs
 from crdtsync.hub.verification.tally import Tally
@@ -45,13 +46,14 @@ class Job:
 class Pass:
     def __init__(self, job: Job) -> None:
         self._job, self._side, self._flow, self._timing = job, job.side, job.side.flow, job.timing
-        self._comparison = Comparison(job.pipeline.state, job.side, job.connector, self._rest, job.memory.known)
+        self._clock = job.pipeline.clock
+        self._comparison = Comparison(job.pipeline.state, job.side, job.connector, self._begin_step, job.memory.known)
         self._delivered_at_start = self._delivered_at_step = job.timing.delivered_until()
         self.repairs = Repairs(job.pipeline, job.side, job.source)
         self.tally = Tally(self._flow.entity, job.pipeline.config.redact)
         job.memory.attempts.begin_pass(afresh=job.gap is not None)
 
-    def run(self) -> Question | None:
+    def run(self) -> Steps[Question | None]:
         """Returns what waits for a person."""
         raise NotImplementedError
 
@@ -61,8 +63,10 @@ class Pass:
             note = self._job.memory.attempts.note_refusal
             self.repairs.queue(key for key in sorted(self.repairs.refused_writes()) if is_worth_a_repair(note(key)))
 
-    def _rest(self, asked_system: bool) -> None:
-        self._timing.rest(used_quota=asked_system and not self._job.connector.scans_cheaply)
+    def _rest(self, *, asked_system: bool) -> Steps[None]:
+        return self._timing.rest(used_quota=asked_system and not self._job.connector.scans_cheaply)
+
+    def _begin_step(self, _asked_system: bool) -> None:
         self._delivered_at_step = self._timing.delivered_until()
 
     def _listed(self) -> Iterator[tuple[Listed, list[Mismatch], float]]:

@@ -5,22 +5,21 @@ The gate's policy decides which missing records may be deleted without that.
 
 from __future__ import annotations
 
-import time
 from typing import Literal
 
 from msgspec.structs import replace
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.effects import Effect
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import allowances, cascades
+from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.gate.policy import Cause, Harm, Verdict, judge
 from crdtsync.hub.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import STORE
+from crdtsync.hub.store import state
 
 Answer = Literal["", "follow", "keep"]
 KINDS: tuple[flow_conflicts.Kind, ...] = ("deletions", "restore", "gap")
@@ -104,7 +103,9 @@ class Questions:
     def _has_waited(self) -> bool:
         """Whether the very same records have been missing for as long as a reload may pause."""
         earlier = self._earlier
-        is_over = earlier is not None and earlier.missing == self._digest and earlier.passes_at <= time.time()
+        is_over = (
+            earlier is not None and earlier.missing == self._digest and earlier.passes_at <= self._pipeline.clock.time()
+        )
         return is_over or not self._flow.reload_wait
 
     def ask(self) -> Question | None:
@@ -117,7 +118,7 @@ class Questions:
             flow_conflicts.lapse(self._store, row["id"], reason)
         if not held:
             return None
-        passes_at = time.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
+        passes_at = self._pipeline.clock.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
         return Question(self._open(passes_at), held, self._gap_id, self._cause, passes_at, self._digest)
 
     def _still_covers(self, earlier: Question, held: int) -> bool:

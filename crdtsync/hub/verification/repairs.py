@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import cached_property
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparison import Mismatch
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 
 RECORDS_AT_ONCE = 250  # under the pipeline's lock
 

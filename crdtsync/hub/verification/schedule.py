@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from enum import Enum, auto
 
 from crdtsync.hub.logs.verifications import Report
@@ -11,6 +10,7 @@ from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.verification.attempts import Attempts
 from crdtsync.hub.verification.passes import Memory
+from crdtsync.support.clock import Clock
 
 CONFIRMATIONS_MAX = 3  # in a row, for a flow that has no regular pass to show that its drift is gone
 
@@ -26,9 +26,9 @@ class Purpose(Enum):
 class Schedule:
     """What the verifier keeps in memory about one flow.  `every` is 0 if it has no regular passes."""
 
-    def __init__(self, side: Side, report: Report, every: float, delivery: Delivery | None) -> None:
+    def __init__(self, side: Side, report: Report, every: float, delivery: Delivery | None, clock: Clock) -> None:
         self.side, self.flow, self.report, self.every, self.delivery = side, side.flow, report, every, delivery
-        self.memory = Memory()
+        self._clock, self.memory = clock, Memory()
         self.purpose = Purpose.REGULAR
         self.request = report.request  # an operator's last one
         self.due = self._regular_turn(0 if report.error or report.drift else report.finished or report.since)
@@ -40,13 +40,13 @@ class Schedule:
 
     @property
     def is_backing_off(self) -> bool:
-        return time.monotonic() < self._retry_at
+        return self._clock.monotonic() < self._retry_at
 
     def seconds_since(self, gap_id: str) -> float:
         """Since this was first asked for that gap."""
         if gap_id != self._gap_id:
-            self._gap_id, self._gap_seen_at = gap_id, time.monotonic()
-        return time.monotonic() - self._gap_seen_at
+            self._gap_id, self._gap_seen_at = gap_id, self._clock.monotonic()
+        return self._clock.monotonic() - self._gap_seen_at
 
     def take_request(self, request: str) -> None:
         """The operator may have removed an obstacle, so everything is tried again."""
@@ -61,13 +61,16 @@ class Schedule:
         """Confirmations are few, or a repair that fails would never let the flow rest."""
         self._confirmations = 0 if had_gap or self.purpose is Purpose.REGULAR else self._confirmations + 1
         if to_confirm and self._confirmations < (1 if self.every else CONFIRMATIONS_MAX):
-            self.purpose, self.due = Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM, time.time()
+            self.purpose, self.due = (
+                Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM,
+                self._clock.time(),
+            )
         else:
-            self.purpose, self.due = Purpose.REGULAR, self._regular_turn(time.time())
+            self.purpose, self.due = Purpose.REGULAR, self._regular_turn(self._clock.time())
         self._failures = 0
 
     def after_failure(self, longest_wait: float) -> None:
         self.memory = Memory()  # the ranges may no longer fit the table
-        self._retry_at = time.monotonic() + min(2.0 ** min(self._failures, 20), longest_wait)
+        self._retry_at = self._clock.monotonic() + min(2.0 ** min(self._failures, 20), longest_wait)
         self._failures += 1
         self.advance()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter, deque
 from typing import NamedTuple
 
@@ -12,6 +11,7 @@ from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
 from crdtsync.hub.verification.questions import Questions
 
@@ -38,20 +38,20 @@ class SourcePass(Pass):
         self._outside_rows = Counter[str]()
         self._left_filter: list[Mismatch] = []  # of those, the ones whose records have no other row
 
-    def run(self) -> Question | None:
+    def run(self) -> Steps[Question | None]:
         if self._job.gap is not None:
-            self._finish_moves()
-        self._judge_listed()
-        self._judge_absent()
+            yield from self._finish_moves()
+        yield from self._judge_listed()
+        yield from self._judge_absent()
         if self._job.gap is not None and self._comparison.unjudged:
             self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
             self.repairs.has_queued = True  # so that another pass follows
         return self._questions.ask()
 
-    def _finish_moves(self) -> None:
+    def _finish_moves(self) -> Steps[None]:
         """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
         if Places(Work(self._job.pipeline.state), self._side.route).any:
-            self._timing.catch_up(now := time.time())
+            yield from self._timing.catch_up(now := self._clock.time())
             self.repairs.finish_moves(answered_before=now)
 
     def _may_repair(self, mismatch: Mismatch) -> bool:
@@ -59,23 +59,24 @@ class SourcePass(Pass):
 
     # -- the records that the system has
 
-    def _judge_listed(self) -> None:
+    def _judge_listed(self) -> Steps[None]:
         waiting: deque[_Suspects] = deque()
         for page, mismatches, delivered_until in self._listed():
             if page.keyless:
                 self.tally.add_drift(len(page.keyless), f"{page.keyless[0]} Correct it, or leave it out with `where`.")
             if mismatches:
-                waiting.append(_Suspects(mismatches, page.asked, time.time(), delivered_until))
+                waiting.append(_Suspects(mismatches, page.asked, self._clock.time(), delivered_until))
             while waiting and (len(waiting) > WAITING_PAGES_MAX or self._timing.has_caught_up(waiting[0].answered)):
-                self._judge(waiting.popleft())
+                yield from self._judge(waiting.popleft())
+            yield from self._rest(asked_system=True)
         while waiting:
-            self._judge(waiting.popleft())
+            yield from self._judge(waiting.popleft())
         self.tally.records -= self.tally.foreign
         if self._missed or self._outside:
             self._take_deferred()
 
-    def _judge(self, suspects: _Suspects) -> None:
-        self._timing.catch_up(suspects.answered)
+    def _judge(self, suspects: _Suspects) -> Steps[None]:
+        yield from self._timing.catch_up(suspects.answered)
         undelivered = []
         for each in self._compare_again(suspects.mismatches):
             assert each.event is not None
@@ -160,14 +161,15 @@ class SourcePass(Pass):
 
     # -- the records that it lacks
 
-    def _judge_absent(self) -> None:
+    def _judge_absent(self) -> Steps[None]:
         keys = []
         for mismatches in self._comparison.absent():
             keys += [each.key for each in mismatches if each.link.exists]
             undelivered = [each for each in mismatches if not each.link.exists]
             self._deliver_again([each for each in undelivered if not may_be_under_way(each, self._delivered_at_start)])
+            yield from self._rest(asked_system=False)
         if keys:
-            self._timing.catch_up(time.time())  # their deletions may be on the way
+            yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
         # A shop dates the hub's writes in whole seconds, so one that seems a little older may be from during the pass.
         before = self._comparison.started - (1 if self._side.route.rules.history else 0)
         vanished = {
@@ -177,9 +179,9 @@ class SourcePass(Pass):
             if each.link.exists and each.link.synced < before
         }
         if vanished or self._left_filter:
-            self._judge_missing(vanished)
+            yield from self._judge_missing(vanished)
 
-    def _judge_missing(self, vanished: dict[str, Vanished]) -> None:
+    def _judge_missing(self, vanished: dict[str, Vanished]) -> Steps[None]:
         """With the rows that have left the filter, whose records the targets lose too."""
         comparison, tally, flow = self._comparison, self.tally, self._flow
         outside, doubt = [each.key for each in self._left_filter], comparison.doubt_about_absence() if vanished else ""
@@ -200,9 +202,11 @@ class SourcePass(Pass):
             tally.add_drift(len(vanished), f"{flow.entity}:{next(iter(vanished))} is missing.")
             return
         for events in comparison.deletions(vanished):
-            self._timing.catch_up(time.time())  # a gap that this shows ends the pass
-            self.repairs.take(events)
-            tally.add_repaired(sum(event.deleted for event in events))
+            if events:
+                yield from self._timing.catch_up(self._clock.time())  # a gap that this shows ends the pass
+                self.repairs.take(events)
+                tally.add_repaired(sum(event.deleted for event in events))
+            yield from self._rest(asked_system=not events or self._job.connector.can("fetch"))
 
 
 def _has_link(mismatch: Mismatch) -> bool:

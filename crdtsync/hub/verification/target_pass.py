@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
-from crdtsync.hub.pages import chunks
+from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
 
 DELETIONS_MAX = 20_000  # that wait for the end of the listing, so that the gate judges them together
@@ -17,7 +18,7 @@ class TargetPass(Pass):
         self._is_shared = any(flow.resource == self._flow.resource != "" for flow in others)
         self._claims = Claims(job.pipeline.state, self._flow)
 
-    def run(self) -> None:
+    def run(self) -> Steps[None]:
         extras: list[tuple[Mismatch, float]] = []
         for page, mismatches, delivered_until in self._listed():
             self.tally.foreign += len(page.keyless)
@@ -27,12 +28,14 @@ class TargetPass(Pass):
             extras += [(each, delivered_until) for each in ours if _is_extra(each)]
             if len(extras) > DELETIONS_MAX:
                 self._delete(extras)
+            yield from self._rest(asked_system=True)
         self._delete(extras)
         self.tally.records -= self.tally.foreign
-        self._forget_departed()
+        yield from self._forget_departed()
         if not self._job.connector.records_expire(self._flow):
             for mismatches in self._comparison.absent():
                 self._repair(mismatches, self._delivered_at_start)
+                yield from self._rest(asked_system=False)
 
     def _own(self, mismatches: list[Mismatch]) -> list[Mismatch]:
         """Count the others.  The hub has never had their records, another flow may have written them, or they wait."""
@@ -59,14 +62,14 @@ class TargetPass(Pass):
             claims = self._claims.of(list(set(keys).difference(each.key for each in mismatches)))
             self.repairs.queue(key for key, claim in claims.items() if claim.status == "held" and not claim.is_own)
 
-    def _forget_departed(self) -> None:
+    def _forget_departed(self) -> Steps[None]:
         """The target has deleted these rows of its own.  A claim under a record's key ends with the next write."""
         foreign = (key for key, claim in self._claims.items() if claim.status == "foreign") if self._claims.any else ()
         for keys in chunks(foreign, KEYS_AT_ONCE):
             gone = self._comparison.unlisted(keys)
             states = zip(gone, self._side.states(self._job.pipeline.state, gone), strict=True)
             self._claims.drop(key for key, (merged, _) in states if not merged.version)
-            self._rest(False)
+            yield from self._rest(asked_system=False)
 
     def _delete(self, extras: list[tuple[Mismatch, float]]) -> None:
         """It empties the list."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 
 from crdtsync.hub.inbound.source import Source
@@ -11,8 +10,9 @@ from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.reading import backlog
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 from crdtsync.hub.verification.budget import Pace
-from crdtsync.hub.worker import WAKE, Worker
 
 
 class Timing:
@@ -31,13 +31,14 @@ class Timing:
         self._flow, self._delivery = flow, delivery
         self._polled_at = 0.0 if "poll" in source.workers else math.inf  # when the last poll that it asked for began
 
-    def rest(self, *, used_quota: bool) -> None:
+    def rest(self, *, used_quota: bool) -> Steps[None]:
         """Call it after each step."""
         until = self._pace.end_step(used_quota=used_quota) if self._pace else 0
-        self._worker.yield_to_critical()
+        yield 0
+        yield from self._worker.yield_to_critical()
         self.go_on()
-        while (left := until - time.monotonic()) > 0:
-            self._worker.sleep(min(left, WAKE))
+        while (left := until - self._worker.clock.monotonic()) > 0:
+            yield min(left, WAKE)
             self.go_on()
         if self._pace:
             self._pace.begin_step()
@@ -49,18 +50,18 @@ class Timing:
         _, oldest = backlog(self._worker.pipeline.state, queues.inbox(self._flow.system))
         return self._source.has_read_until(moment) and self._polled_at >= moment and (oldest or math.inf) > moment
 
-    def catch_up(self, moment: float) -> None:
+    def catch_up(self, moment: float) -> Steps[None]:
         """Wait until it has."""
-        began = time.monotonic()
+        began = self._worker.clock.monotonic()
         if self._flow.inbound and self._polled_at < moment:
-            self._polled_at = time.time()
-            self._source.poll(self._worker)
+            self._polled_at = self._worker.clock.time()
+            yield from self._source.poll(self._worker)
         while not self.has_caught_up(moment):
-            self._worker.sleep(WAKE / 10)
+            yield WAKE / 10
             self.go_on()
         self.go_on()
         if self._pace:
-            self._pace.leave_out(time.monotonic() - began)
+            self._pace.leave_out(self._worker.clock.monotonic() - began)
 
     def delivered_until(self) -> float:
         """The time before which all changes have been delivered to the system."""

@@ -1,16 +1,15 @@
-"""The thread that verifies the flows of one system, one pass at a time."""
+"""The task that verifies the flows of one system, one pass at a time."""
 
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from crdtsync import errors
-from crdtsync.hub import state
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues, verifications
@@ -19,8 +18,10 @@ from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.sides import Side, sides_of
 from crdtsync.hub.outbound.delivery import Delivery
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
 from crdtsync.hub.verification.budget import Budget, Pace
 from crdtsync.hub.verification.passes import Job
 from crdtsync.hub.verification.schedule import Purpose, Schedule
@@ -28,7 +29,6 @@ from crdtsync.hub.verification.source_pass import SourcePass
 from crdtsync.hub.verification.tally import Tally
 from crdtsync.hub.verification.target_pass import TargetPass
 from crdtsync.hub.verification.timing import Timing
-from crdtsync.hub.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -82,21 +82,23 @@ class Verifier:
                 verifications.note_gap(
                     self._store, flow.name, "lost", "The flow has changed, and may select other rows."
                 )
-        return Schedule(side, report, every, deliveries[side.writer.flow.name] if side.writer else None)
+        return Schedule(
+            side, report, every, deliveries[side.writer.flow.name] if side.writer else None, self._pipeline.clock
+        )
 
     # -- which flow is next
 
-    def _run(self, worker: Worker) -> None:
+    def _run(self, worker: Worker) -> Steps[None]:
         self._watch_epochs(is_idle=True)
         for schedule in filter(self._has_new_request, self._schedules):
             schedule.take_request(self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name))
-        now = time.time()
+        now = self._pipeline.clock.time()
         due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
         chosen = self._most_urgent() or next(filter(self._is_ready, due), None)
         if chosen is None:
-            worker.sleep(WAKE)
+            yield WAKE
         else:
-            self._verify(chosen)
+            yield from self._verify(chosen)
         worker.succeeded()
 
     def _has_new_request(self, schedule: Schedule) -> bool:
@@ -113,7 +115,7 @@ class Verifier:
         if gap is not None and (question is None or question.gap != gap.id):
             return self._has_calmed_down(schedule, gap)
         is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
-        has_waited = question is not None and 0 < question.passes_at <= time.time()
+        has_waited = question is not None and 0 < question.passes_at <= self._pipeline.clock.time()
         if is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED:
             return True
         return gap is not None and self._may_be_reloaded(schedule, gap)
@@ -122,7 +124,7 @@ class Verifier:
         """Whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
         if not (gap.is_reload or "held" in gap.kinds) or (finished := schedule.report.finished) is None:
             return False
-        since_pass, quiet = time.time() - finished, self._source.gaps.quiet_for(schedule.flow)
+        since_pass, quiet = self._pipeline.clock.time() - finished, self._source.gaps.quiet_for(schedule.flow)
         return QUIET_SECONDS <= quiet < since_pass and since_pass > (finished - gap.since) / 2
 
     def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
@@ -156,7 +158,7 @@ class Verifier:
 
     def _watch_epochs(self, *, is_idle: bool) -> None:
         """In the middle of a pass, a failure is the pass's."""
-        if time.monotonic() < self._epochs_due:
+        if self._pipeline.clock.monotonic() < self._epochs_due:
             return
         for schedule in self._schedules:
             if not schedule.flow.inbound and self._is_running(schedule):
@@ -172,7 +174,7 @@ class Verifier:
                         continue
                     self.worker.disconnect()
                     schedule.advance()  # a pass reports the failure
-        self._epochs_due = time.monotonic() + EPOCH_SECONDS
+        self._epochs_due = self._pipeline.clock.monotonic() + EPOCH_SECONDS
 
     def _note_epoch(self, schedule: Schedule, epoch: str) -> None:
         flow, known = schedule.flow, schedule.report.epoch
@@ -186,7 +188,7 @@ class Verifier:
 
     # -- a pass
 
-    def _verify(self, schedule: Schedule) -> None:
+    def _verify(self, schedule: Schedule) -> Steps[None]:
         flow, is_urgent = schedule.flow, self._is_urgent(schedule)
         gap = verifications.open_gap(self._store, flow.name)
 
@@ -199,13 +201,13 @@ class Verifier:
             if not is_urgent and (self._most_urgent() or any(map(self._has_new_request, self._schedules))):
                 raise Abandoned
 
-        pace = None if is_urgent else Pace(self._budget)
+        pace = None if is_urgent else Pace(self._budget, self._pipeline.clock)
         timing = Timing(self.worker, flow, self._source, schedule.delivery, go_on, pace)
         try:
             connector, memory = self.worker.connector, schedule.memory
             job = Job(self._pipeline, schedule.side, self._source, connector, timing, memory, gap, schedule.report)
             current = SourcePass(job) if flow.inbound else TargetPass(job)
-            question = current.run()
+            question = yield from current.run()
             current.retry_refused_writes()
             drift_would_stay = current.tally.drift > 0 and not schedule.every
             to_confirm = (current.repairs.has_queued or drift_would_stay) and question is None
@@ -229,7 +231,7 @@ class Verifier:
         report = replace(
             before,
             has_changed=before.has_changed and (tally.drift > 0 or question is not None),
-            finished=time.time(),
+            finished=self._pipeline.clock.time(),
             records=tally.records,
             different=tally.different,
             drift=tally.drift,

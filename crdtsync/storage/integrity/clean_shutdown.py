@@ -20,11 +20,11 @@ import lmdb
 import msgspec
 
 from crdtsync.errors import StoreDamaged
-from crdtsync.portable import boot_id
 from crdtsync.storage.integrity.quick_verify import is_intact
 from crdtsync.storage.table.blocks import PACKED, Correct, block_problem
 from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
+from crdtsync.support.portable import boot_id
 
 log = logging.getLogger("crdtsync.storage")
 STATE_FILE, STATE_FILE_TEMP = "table.state", "table.new"

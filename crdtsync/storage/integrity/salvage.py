@@ -25,7 +25,6 @@ import msgspec
 
 from crdtsync.errors import StoreDamaged
 from crdtsync.kernels import LOG_KEY, NUMBER, encode_log, row_dead, row_log_dots
-from crdtsync.portable import sync_directory
 from crdtsync.storage.bucket import DROPPED, HIDDEN
 from crdtsync.storage.integrity.lmdb_pages import Pages
 from crdtsync.storage.integrity.salvage_blocks import block_entries
@@ -50,6 +49,7 @@ from crdtsync.storage.table.kv import Pairs
 from crdtsync.storage.table.lmdb_file import open_environment
 from crdtsync.storage.table.redo import REDO, REDO_COUNT, Pending
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
+from crdtsync.support.portable import sync_directory
 
 log = logging.getLogger("crdtsync.storage")
 REQUIRED_META = (b"identity", b"position", b"members")

@@ -23,10 +23,10 @@ import lmdb
 
 from crdtsync.errors import StoreDamaged
 from crdtsync.kernels import pairs_take
-from crdtsync.portable import sync_directory
 from crdtsync.storage.table.kv import Pairs
 from crdtsync.storage.table.lmdb_file import DATABASES
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from crdtsync.support.portable import sync_directory
 
 STEP_SECONDS = 0.05  # a step makes commits wait this long, plus the time to copy the keys that they have touched
 BATCH_ENTRIES, BATCH_BYTES = 4_000, 1 << 20  # per transaction on the copy; py-lmdb holds the GIL for a batch

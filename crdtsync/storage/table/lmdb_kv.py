@@ -21,7 +21,6 @@ import lmdb
 
 from crdtsync.errors import DiskFull, StoreDamaged, TableFailed
 from crdtsync.kernels import BlockCursor, Entries
-from crdtsync.portable import sync_directory
 from crdtsync.rows.packed import Row
 from crdtsync.storage.integrity.clean_shutdown import distrust
 from crdtsync.storage.table import migration
@@ -41,6 +40,7 @@ from crdtsync.storage.table.writeback import early_writeback
 from crdtsync.storage.turns import Turns
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
+from crdtsync.support.portable import sync_directory
 
 Finder = Callable[[bytes], bytes | None]
 log = logging.getLogger("crdtsync.storage")

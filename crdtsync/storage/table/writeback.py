@@ -11,7 +11,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from crdtsync import portable
+from crdtsync.support import portable
 
 INTERVAL = 0.005  # seconds between two requests to the system
 

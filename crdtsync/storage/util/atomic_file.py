@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from crdtsync.errors import FileThere
-from crdtsync.portable import sync_directory, sync_file
 from crdtsync.storage.wal.mmap_disk import full_disk
+from crdtsync.support.portable import sync_directory, sync_file
 
 Write = Callable[[BinaryIO], object]
 

@@ -8,11 +8,11 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from crdtsync import portable
 from crdtsync.errors import DiskFull
 from crdtsync.kernels import write_zeros
-from crdtsync.portable import sync_directory as sync_directory
 from crdtsync.storage.wal.disk import NO_ROOM, Segment, is_from_signal
+from crdtsync.support import portable
+from crdtsync.support.portable import sync_directory as sync_directory
 
 TEMP_SUFFIX = ".new"  # suffix of files that are still being written
 # File systems that overwrite an allocated block in place. On others, a mapped page can run out of space (copy-on-write)

@@ -27,9 +27,8 @@ from crdtsync.hub import (
     Unavailable,
     WholeRow,
     Write,
-    codec,
 )
-from crdtsync.hub.connector_faults import (
+from crdtsync.hub.kit.connector_faults import (
     check_epoch,
     check_events,
     check_page,
@@ -38,6 +37,7 @@ from crdtsync.hub.connector_faults import (
     check_results,
     describe,
 )
+from crdtsync.hub.store import codec
 
 MAY_DECLINE = ("data_epoch", "identity", "look_up", "read_range", "scan")  # for a flow, by raising NotImplementedError
 BYSTANDERS = ("hub verify/", "hub identity/")  # threads whose calls must not pass for those that a case waits for

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from crdtsync.hub import Connector, Page, Range
-from crdtsync.hub.connector_faults import check_range
+from crdtsync.hub.kit.connector_faults import check_range
 from crdtsync.testing.connectors.fixtures import Item, NotApplicable, Origin, assume, deletes, needed, optional
 from crdtsync.testing.connectors.harness import AWKWARD_KEY, AWKWARD_TITLE, Contract, Harness, assert_check_passes
 from crdtsync.testing.connectors.identities import assert_identity_lasts

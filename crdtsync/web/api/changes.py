@@ -16,9 +16,9 @@ from msgspec import Meta, Raw, Struct
 from starlette.responses import StreamingResponse
 
 from crdtsync.access import READ, Scope
-from crdtsync.asgi import Message, Receive, Send
 from crdtsync.errors import Closed, CrdtsyncError, ServerBusy
 from crdtsync.handles.batches import DEFAULT_BUCKET
+from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.node import Change, Watcher
 from crdtsync.node.aio import WakeEvent
 from crdtsync.web.api.places import BucketName, Prefix, to_json

@@ -19,7 +19,7 @@ from crdtsync.web.failures import HttpError, bad_request, not_found
 from crdtsync.web.routing import Routes
 
 if TYPE_CHECKING:
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 Bucket = Annotated[str, Meta(description="The hub's bucket. Needed only if the cluster has several hubs.")]

@@ -10,9 +10,9 @@ from msgspec import Meta, Raw, Struct
 from starlette.responses import StreamingResponse
 
 from crdtsync.access import READ, WRITE
-from crdtsync.asgi import Message, Receive, Send
 from crdtsync.errors import CrdtsyncError, Denied, QueryTooLarge, ServerBusy
 from crdtsync.handles.batches import DEFAULT_BUCKET
+from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.node.aio import await_update
 from crdtsync.query.live import WAIT_MAX, Seen, Update
 from crdtsync.query.request import Request, check_index

@@ -12,9 +12,9 @@ from msgspec import Meta, Raw, Struct
 from starlette.responses import StreamingResponse
 
 from crdtsync.access import READ, Scope
-from crdtsync.asgi import Message, Receive, Send
 from crdtsync.errors import Closed, CrdtsyncError, ServerBusy, TokenLost, Unauthenticated, WaitTimeout
 from crdtsync.handles.batches import DEFAULT_BUCKET
+from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.node.aio import WakeEvent
 from crdtsync.node.light import Object, Page, Subscription
 from crdtsync.web.api.changes import EVENT_STREAM, RECHECK_SECONDS, STREAMS_MAX, event

@@ -6,11 +6,11 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from crdtsync.asgi import Message, Receive, Send
 from crdtsync.errors import ConfigError, CrdtsyncError
+from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
-from crdtsync.threads import run_in_thread
+from crdtsync.support.threads import run_in_thread
 
 try:
     from prometheus_client import CollectorRegistry, ProcessCollector

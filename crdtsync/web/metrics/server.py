@@ -6,8 +6,8 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from crdtsync.asgi import Listener
 from crdtsync.errors import Misuse
+from crdtsync.listener.asgi import Listener
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
 from crdtsync.web.addresses import check_metrics

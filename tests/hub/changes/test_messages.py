@@ -13,11 +13,12 @@ from itertools import pairwise
 import pytest
 import redis
 
-from crdtsync.hub import Flow, Request, Transition, Write, parse, state
+from crdtsync.hub import Flow, Request, Transition, Write, parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.debezium.decoder import Decoder, Message
 from crdtsync.hub.operations import letters
+from crdtsync.hub.store import state
 from tests.hub.connectors.messaging import flow, hub_file
 from tests.hub.connectors.test_http import BEARER, INBOUND, api  # noqa: F401
 from tests.hub.helpers import ready, rows, until

@@ -9,8 +9,8 @@ from types import MappingProxyType
 
 import pytest
 
-from crdtsync.hub import Backlog, Event, Gap, Page, Range, Receipt, Result, Write, codec
-from crdtsync.hub.connector_faults import (
+from crdtsync.hub import Backlog, Event, Gap, Page, Range, Receipt, Result, Write
+from crdtsync.hub.kit.connector_faults import (
     ConnectorBug,
     check_epoch,
     check_events,
@@ -20,6 +20,7 @@ from crdtsync.hub.connector_faults import (
     check_results,
     describe,
 )
+from crdtsync.hub.store import codec
 
 PERSONAL = "ada@example.com"
 WRITES = [Write("A", {"id": "A"}, {}, {})]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from crdtsync.hub import codec, state
+from crdtsync.hub.store import codec, state
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.contract import ENTITY, SECONDS, items
 from tests.system.integration.waiting import until

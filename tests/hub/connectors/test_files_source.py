@@ -10,10 +10,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import codec, config
+from crdtsync.hub import config
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files import source
+from crdtsync.hub.store import codec
 from tests.files.samples import SHOPIFY, workbook
 
 HUB = """

@@ -8,8 +8,8 @@ from unittest import mock
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.store import codec
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     FORMATS,

@@ -12,10 +12,11 @@ from tests import laws
 
 pytest.importorskip("psycopg2")
 
-from crdtsync.hub import compiled, jsontext
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import rowsets
 from crdtsync.hub.connectors.postgres.database import Column
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.store import compiled
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 

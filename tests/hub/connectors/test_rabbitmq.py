@@ -10,9 +10,9 @@ import psutil
 import pytest
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub import state
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.letters import drop
+from crdtsync.hub.store import state
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.messaging import (
     FORMATS,

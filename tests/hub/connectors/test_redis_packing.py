@@ -9,12 +9,12 @@ from tests import laws
 pytest.importorskip("redis")
 pytest.importorskip("hiredis")
 
-from crdtsync.hub import compiled
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.redis import cache
 from crdtsync.hub.connectors.redis.client import pack
 from crdtsync.hub.connectors.redis.settings import RedisOptions
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import compiled
 
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from crdtsync.hub import state
+from crdtsync.hub.store import state
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.shopify_support import stand_in
 from tests.hub.contract import SECONDS

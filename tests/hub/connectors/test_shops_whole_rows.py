@@ -5,11 +5,12 @@ from decimal import Decimal
 
 import pytest
 
-from crdtsync.hub import Write, codec, parse
+from crdtsync.hub import Write, parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connectors.woocommerce import whole_rows
 from crdtsync.hub.connectors.woocommerce.api import OWN_LINK
 from crdtsync.hub.connectors.woocommerce.events import translate
+from crdtsync.hub.store import codec
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors import shopify_support
 from tests.hub.connectors.test_woocommerce import table

@@ -6,9 +6,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.store import state
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import connect, events_of, skus, table  # noqa: F401
 from tests.hub.helpers import ready, rows, until

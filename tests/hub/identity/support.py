@@ -1,11 +1,11 @@
 """Systems in memory that have an identity, and what the tests ask of a running hub."""
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.spec import Table
+from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.helpers import rows, until
 

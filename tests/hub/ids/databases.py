@@ -3,7 +3,7 @@
 import sqlite3
 from contextlib import closing
 
-from crdtsync.hub import state
+from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 from tests.hub.servers import mysql, postgres
 

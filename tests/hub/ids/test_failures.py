@@ -11,11 +11,11 @@ from itertools import count
 import pytest
 
 import crdtsync
-from crdtsync.hub import state
 from crdtsync.hub.connectors.sqlite import SQLite
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import Database, errors, hub_file, letters, until_all, until_names
 from tests.hub.test_kills import HubProcess

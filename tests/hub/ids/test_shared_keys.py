@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.operations import actions, check, status
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, system, until
 from tests.hub.ids.databases import Database, Postgres, hub_file, letters, until_all, until_names
 from tests.hub.servers.postgres import psycopg2

@@ -1,9 +1,9 @@
 """Hub files for tables in real databases, and what an operator does."""
 
-from crdtsync.hub import state
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.history import history
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.store import state
 from tests.hub.helpers import rows, until
 
 

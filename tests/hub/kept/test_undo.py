@@ -6,12 +6,12 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.connector import Write
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.kept import pages
 from crdtsync.hub.operations import actions, verify
 from crdtsync.hub.operations.errors import NotFound
+from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.kept.support import (
     answer,

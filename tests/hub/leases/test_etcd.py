@@ -2,11 +2,13 @@
 
 import logging
 from contextlib import closing, suppress
+from functools import partial
 
 import pytest
 
 from crdtsync.hub import parse
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.terms import token_after
 from crdtsync.hub.leases.coordinator import Lease
 from crdtsync.hub.leases.settings import coordinator_for
 from tests.hub.leases.support import BOTH, NONE, await_roles, finding, flows, hub_file, in_etcd, reported, token, until
@@ -64,7 +66,7 @@ def test_nothing_runs_without_etcd_and_tokens_rise_in_a_new_one(etcd, hub, syste
     until(lambda: "No node runs the system erp" in reported(running, "problems"))
     assert "etcd cannot be used" in reported(running, "problems")
     before = token(running)
-    monkeypatch.setattr("crdtsync.hub.terms.time", StoppedWallClock())
+    monkeypatch.setattr("crdtsync.hub.leases.keeper.token_after", partial(token_after, clock=StoppedWallClock()))
     etcd.recreate()
     flows(systems, 2)
     until(lambda: token(running) > before)

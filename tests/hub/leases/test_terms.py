@@ -3,10 +3,11 @@
 import time
 from types import SimpleNamespace
 
-from crdtsync.hub import parse, state
+from crdtsync.hub import parse
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.leases.coordinator import Session, View
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.runtime.coordination import ByLeases, ByMajority
+from crdtsync.hub.store import state
 from tests.hub.leases.support import hub_file, in_etcd
 
 

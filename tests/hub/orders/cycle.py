@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from crdtsync.hub import state
+from crdtsync.hub.store import state
 from tests.hub.helpers import rows
 from tests.hub.ids.databases import MariaDB, SQLite
 from tests.system.integration.waiting import until

@@ -6,11 +6,11 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.ids.translator import Translator
 from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.store import state
 from tests.hub.helpers import rows
 from tests.hub.ids.databases import SQLite
 from tests.hub.orders.cycle import DATABASES, HUB_FILE, eventually, letters, shipped

@@ -11,10 +11,10 @@ import pytest
 
 import crdtsync
 import crdtsync.hub
-from crdtsync.hub import state
 from crdtsync.hub.operations import actions, status
 from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
+from crdtsync.hub.store import state
 from tests.cli.running import started
 from tests.daemon.workers import test_processes as processes
 from tests.hub.connectors.messaging import RETRY_SOON

@@ -7,16 +7,16 @@ import pytest
 
 import crdtsync
 import crdtsync.hub
-from crdtsync.hub import state
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.derived import feeds, holds
 from crdtsync.hub.inbound.partitioned import ParcelReader
+from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, status, verify, why
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.partitions.layout import buckets_by_partition
 from crdtsync.hub.runtime.runner import run_partitions
-from crdtsync.hub.shares import partition_of
+from crdtsync.hub.store import state
 from tests.hub.derived.queries import entity
 from tests.hub.derived.test_hub import said
 from tests.hub.derived.warehouse import QUERIES, Warehouse

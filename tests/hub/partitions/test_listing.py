@@ -9,17 +9,17 @@ from uuid import UUID
 import pytest
 
 import crdtsync.hub
-from crdtsync.hub import shares
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import share_filter
 from crdtsync.hub.connectors.sql import literal
 from crdtsync.hub.connectors.sqlite import scanning
+from crdtsync.hub.kit import shares
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.operations import description, verify
 from crdtsync.hub.partitions.keys import own_events
 from crdtsync.hub.partitions.layout import part_of
-from crdtsync.hub.spelling import plain_form
 from tests.hub.ordering.conftest import MariaDB
 from tests.hub.partitions.test_databases import ALL, file, pair, until_equal
 from tests.hub.servers.mysql import mysql_server  # noqa: F401

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.operations import actions
+from crdtsync.hub.store import state
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import table

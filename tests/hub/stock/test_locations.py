@@ -6,12 +6,12 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError, FieldTypeError
-from crdtsync.hub import state
 from crdtsync.hub.operations import undo
 from crdtsync.hub.operations.history import history
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.operations.why import why
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, system, until
 from tests.hub.stock.world import ERP, shop_flows
 

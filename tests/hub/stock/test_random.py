@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from crdtsync.hub import state
-from crdtsync.hub.pages import Origin
+from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.records.posted import Posted
+from crdtsync.hub.store import state
 from tests.hub.helpers import flow, system
 from tests.hub.stock.world import ERP, LAG, shop_flows
 

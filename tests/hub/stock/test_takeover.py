@@ -4,11 +4,11 @@ import time
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
+from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite
 from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
@@ -58,7 +58,7 @@ class Takeover:
         return node.map(f"product:{sku}").get("stock")
 
     def sell(self, node, sku, units):
-        node.map(f"product:{sku}").ledger("stock").post(state.unique_id(), -units)
+        node.map(f"product:{sku}").ledger("stock").post(node.time_source.unique_id(), -units)
 
     def cut(self):
         self.cluster.wait_converged()

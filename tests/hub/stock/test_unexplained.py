@@ -4,13 +4,14 @@ import time
 
 import pytest
 
-from crdtsync.hub import Result, state
+from crdtsync.hub import Result
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.links.account import ESTIMATES_MAX
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
+from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.stock.shop import Shop
 from tests.hub.stock.world import ERP, LAG, shop_flows

@@ -5,13 +5,13 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub.catalogue import Column, ForeignKey, TableDefinition
 from crdtsync.hub.connectors.mysql.dialect import MySQLDialect
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database as PostgresDatabase
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
 from crdtsync.hub.connectors.sqlite.database import Database as SQLiteDatabase
+from crdtsync.hub.kit.catalogue import Column, ForeignKey, TableDefinition
 from tests.hub.servers.postgres import execute
 
 RELATED = """

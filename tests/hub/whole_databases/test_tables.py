@@ -2,9 +2,9 @@
 
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.verify import verify
+from crdtsync.hub.store import state
 from crdtsync.hub.tables.keeper import TableKeeper
 from crdtsync.hub.verification.verifier import Verifier
 from tests.hub.helpers import until

@@ -5,7 +5,7 @@ import pytest
 import crdtsync
 from crdtsync.hub.connector import Result
 from crdtsync.hub.operations import status
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 from crdtsync.web.server import serve_http
 from tests.hub.conftest import hub, systems  # noqa: F401
 from tests.hub.partitions.test_one_node import copied, file, keys_in

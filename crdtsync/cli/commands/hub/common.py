@@ -18,10 +18,10 @@ from crdtsync.cli.options import Decorator, Duration, Function, Instant, Integer
 from crdtsync.cli.output import FORMS, Printer, as_json, cell, print_csv, say, table
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import Unreachable
-from crdtsync.hub.units import Seconds
+from crdtsync.hub.kit.units import Seconds
 
 if TYPE_CHECKING:
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 CELL_MAX = 160  # characters of a table's cell

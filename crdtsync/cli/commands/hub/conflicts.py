@@ -31,7 +31,7 @@ from crdtsync.cli.output import Printer, as_json, say, table
 from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 QUEUE = ("id", "priority", "deadline", "level", "kind", "entity", "key", "field", "sides")
 DETAILS = (
@@ -150,9 +150,10 @@ def resolve(
     The value then goes to every system. A conflict about a whole flow, such as one about many deletions, takes only a
     side; `show` says what each does. The exit code is 3 if the hub has not applied the decision in time.
     """
-    from crdtsync.hub import jsontext, load
+    from crdtsync.hub import load
+    from crdtsync.hub.kit import jsontext
     from crdtsync.hub.operations import actions
-    from crdtsync.hub.pii import Cipher
+    from crdtsync.hub.store.pii import Cipher
 
     if (side is None) == (value is None):
         raise click.UsageError("Give either --side or --value.")

@@ -27,7 +27,7 @@ from crdtsync.cli.options import Function, output_option
 from crdtsync.cli.output import Printer, say
 
 if TYPE_CHECKING:
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 DETAILS = (
     "id", "kind", "system", "flow", "entity", "key", "time", "attempts", "correlation", "waits_for", "reason",

@@ -17,7 +17,7 @@ from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 HEALTH_COLUMNS = ("flow", "direction", "verification", "last_verified", "agreed", "source_backlog")
 VERIFICATION_STATES = {"decision": "waits for a decision", "gap": "unverified gap"}

@@ -36,7 +36,7 @@ from crdtsync.daemon.escape import safe
 if TYPE_CHECKING:
     from crdtsync.hub.operations.selection import Selection
     from crdtsync.hub.operations.undo import Plan
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 VALUE_MAX = 40  # characters of a value in a table
 HISTORY_COLUMNS = ("id", "time", "system", "record", "kind", "field", "old", "new", "transaction")

@@ -29,7 +29,7 @@ from crdtsync.cli.output import Printer, as_json, say
 from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 
 @click.command("why")

@@ -25,7 +25,7 @@ from crdtsync.cli.options import Integer
 from crdtsync.cli.output import Printer, say
 
 if TYPE_CHECKING:
-    from crdtsync.hub.state import State
+    from crdtsync.hub.store.state import State
 
 COLUMNS = {
     "source_events": ("received", "system", "type", "status", "records", "correlation"),

@@ -157,7 +157,7 @@ class PostgresToStore(Adapter):
 
     def backfill(self) -> dict[str, Any]:
         """Return the hub's record of its backfill, which is empty before the backfill begins."""
-        from crdtsync.hub import state
+        from crdtsync.hub.store import state
 
         return dict(state.State(self.hub.client).rows.get(state.BACKFILLS + "source", {}))
 

@@ -66,8 +66,8 @@ class HubWebhooks(Receiver):
 
     def checks(self, ids: range, expected: Callable[[int], Record]) -> list[Check]:
         """Kill the hub at once, restart it, and check that it processes every acknowledged webhook."""
-        from crdtsync.hub import state
         from crdtsync.hub.logs import queues
+        from crdtsync.hub.store import state
 
         self._hub.close()
         hub = self._hub = self._start()
@@ -104,7 +104,7 @@ class EmptyAnswers(Receiver):
 
 
 def _serve_empty(pipe: Connection, port: int) -> None:
-    from crdtsync.asgi import Listener
+    from crdtsync.listener.asgi import Listener
 
     received = 0
 

@@ -15,7 +15,8 @@ from crdtsync.devtools.demo.shop.scenario import WEBHOOKS_PENDING_MAX, Scenario
 from crdtsync.devtools.demo.shop.stock_page import Bookings, install_page
 from crdtsync.hub.operations import actions, status
 from crdtsync.hub.operations.reading import wait_until
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
+from crdtsync.support.clock import SYSTEM_CLOCK
 
 SECONDS_PER_BASKET = 1
 STOCK_MIN = 50  # a till books a delivery before the stock falls below this
@@ -57,7 +58,7 @@ def _open_page(scenario: Scenario, console: Console, spared: str) -> Bookings:
 
 
 def _wait(scenario: Scenario, condition: Callable[[], bool]) -> None:
-    wait_until(condition, time.monotonic() + scenario.scale.patience)
+    wait_until(SYSTEM_CLOCK, condition, time.monotonic() + scenario.scale.patience)
     scenario.hub.check()
 
 

@@ -26,7 +26,7 @@ from crdtsync.devtools.demo.shop.waiting import Check, Standing, wait_for
 from crdtsync.devtools.demo.shop.warehouse import Warehouse
 from crdtsync.devtools.demo.shop.web_shop import WebShop
 from crdtsync.hub.operations.reading import instant
-from crdtsync.hub.state import DEAD_LETTERS, State
+from crdtsync.hub.store.state import DEAD_LETTERS, State
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.webhooks import post
 from crdtsync.testing.woocommerce import WooCommerceStandIn

@@ -12,10 +12,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import cloudevents, messages
 from crdtsync.hub.connectors.debezium import values
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 
 OPERATIONS = {"r": "snapshot", "c": "create", "u": "update", "d": "delete"}

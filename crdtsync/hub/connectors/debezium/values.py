@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from crdtsync.hub import jsontext
+from crdtsync.hub.kit import jsontext
 
 EPOCH = datetime(1970, 1, 1)
 DAY = timedelta(days=1)

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pyarrow as pa
 
-from crdtsync.hub import jsontext
+from crdtsync.hub.kit import jsontext
 
 DECIMAL = "decimal(38,9)"  # Spark's largest precision, and BigQuery's NUMERIC
 ARROW = {

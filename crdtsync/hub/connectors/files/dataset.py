@@ -20,9 +20,9 @@ import msgspec
 import pyarrow.parquet as pq
 from msgspec import Meta, Struct
 
-from crdtsync import portable
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files.columns import arrow_schema
+from crdtsync.support import portable
 
 MANIFEST, COMMIT = "_manifest.json", ".commit"
 BATCH = 20_000  # rows

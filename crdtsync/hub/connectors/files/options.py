@@ -8,8 +8,8 @@ from msgspec import Meta
 
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.files.columns import is_type
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 INBOUND = ("encoding", "delimiter", "sheet", "decimal_mark", "date_order", "duplicates", "deleted_column")
 OUTBOUND = ("mode", "columns", "parts_max")

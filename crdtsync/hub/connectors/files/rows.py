@@ -13,7 +13,7 @@ from crdtsync.files import Layout, Reading, Row, Table
 from crdtsync.files.grid import TOTALS
 from crdtsync.files.keys import KeyIndex
 from crdtsync.files.notation import Ambiguous, Notation
-from crdtsync.hub import expressions, jsontext
+from crdtsync.hub.kit import expressions, jsontext
 from crdtsync.hub.spec import Flow
 
 log = logging.getLogger("crdtsync.hub.files")

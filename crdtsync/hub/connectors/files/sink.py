@@ -14,11 +14,12 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from crdtsync.hub import codec, expressions
 from crdtsync.hub.connector import Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors.files import columns
 from crdtsync.hub.connectors.files.dataset import BATCH, MANIFEST, REBUILD, Dataset, File, Manifest
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import codec
 
 CURRENT = "current.parquet"
 META = {

@@ -14,7 +14,7 @@ from crdtsync.hub.connectors.http.receiver import Receiver
 from crdtsync.hub.connectors.http.sender import send
 from crdtsync.hub.connectors.http.settings import HttpOptions, HttpSettings
 from crdtsync.hub.connectors.httpclient import HttpClient, without_secrets
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.spec import Flow
 
 

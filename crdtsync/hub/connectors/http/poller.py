@@ -10,12 +10,12 @@ from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import parse_qsl, urlencode, urljoin, urlsplit
 
-from crdtsync.hub import expressions, jsontext
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.http.records import RecordFields
 from crdtsync.hub.connectors.http.settings import HttpOptions, HttpSettings
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
+from crdtsync.hub.kit import expressions, jsontext
 from crdtsync.hub.spec import Flow
 
 NEXT_LINK = re.compile(r'<([^>]*)>[^<]*?;\s*rel\s*=\s*(?:next\b|"(?:[^"]* )?next[ "])', re.IGNORECASE)

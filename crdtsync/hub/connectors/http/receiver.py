@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Receipt, Request
 from crdtsync.hub.connectors import change_messages, cloudevents, messages
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.http.records import RecordFields
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow, System
 
 JSON = "application/json"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.http.settings import HttpOptions
+from crdtsync.hub.kit import expressions
 
 
 class RecordFields:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from urllib.parse import quote
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.connectors import cloudevents, messages, standard_webhooks
 from crdtsync.hub.connectors.http.settings import HttpSettings
 from crdtsync.hub.connectors.httpclient import RETRY_AFTER_MAX, HttpClient, Response, without_secrets
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tracing import context
 

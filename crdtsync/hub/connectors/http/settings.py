@@ -6,13 +6,13 @@ import re
 from typing import Annotated, Literal
 from urllib.parse import parse_qsl, urlsplit, urlunsplit
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.connectors.standard_webhooks import key_of
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 # Query parameters about the size, order or shape of a page, without their punctuation.
 NOT_FILTERS = {"limit", "perpage", "pagesize", "size", "sort", "order", "orderby", "fields", "expand", "format"}

@@ -9,7 +9,6 @@ from typing import Annotated, Any, ClassVar
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import IDLE_SECONDS, Connector, Event, Page, Problem, Result, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
@@ -19,6 +18,7 @@ from crdtsync.hub.connectors.kafka.group_reader import new_reader
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.connectors.kafka.share_reader import SharedTopics
 from crdtsync.hub.connectors.shared_streams import SharedStream, SharesStream
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow, Table
 
 # Errors that are the fault of one message.

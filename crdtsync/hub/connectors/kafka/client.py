@@ -13,8 +13,8 @@ from crdtsync.config import is_loopback
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 T = TypeVar("T")
 

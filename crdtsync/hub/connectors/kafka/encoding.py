@@ -6,11 +6,11 @@ import dataclasses
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Problem, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.kafka.client import ClientSettings
 from crdtsync.hub.connectors.kafka.registry import Registry
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 
 if TYPE_CHECKING:

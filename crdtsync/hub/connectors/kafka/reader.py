@@ -16,11 +16,11 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Problem
 from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection
 from crdtsync.hub.connectors.kafka.offsets import Cursor, Topic, checksum_of, from_position, to_position
 from crdtsync.hub.connectors.messages import TICK
+from crdtsync.hub.kit import jsontext
 
 PAGE_SIZE = 1000
 FIXED = {

@@ -12,10 +12,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
 from crdtsync.hub.connectors.kafka.client import ClientSettings
+from crdtsync.hub.kit import jsontext
 
 T = TypeVar("T")
 

@@ -51,7 +51,7 @@ from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql_rows import SqlConnector
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server

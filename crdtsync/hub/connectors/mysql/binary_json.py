@@ -6,9 +6,9 @@ import base64
 import struct
 from typing import Any
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connectors.mysql.charsets import utf8
 from crdtsync.hub.connectors.mysql.decimals import decimal_reader
+from crdtsync.hub.kit import jsontext
 
 SMALL_OBJECT, LARGE_OBJECT, SMALL_ARRAY, LARGE_ARRAY, LITERAL = range(5)
 STRING, OPAQUE = 12, 15

@@ -1,11 +1,10 @@
-"""Describes the tables of a database in the terms of `crdtsync.hub.catalogue`, and creates tables."""
+"""Describes the tables of a database in the terms of `crdtsync.hub.kit.catalogue`, and creates tables."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
 
-from crdtsync.hub.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connectors import ddl, sql
 from crdtsync.hub.connectors.mysql import values
 from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
@@ -13,6 +12,7 @@ from crdtsync.hub.connectors.mysql.dialect import MySQLDialect
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Column as TableColumn
 from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 
 KINDS: dict[str, ColumnKind] = {
     **dict.fromkeys(values.WHOLE_NUMBERS, "integer"),

@@ -17,7 +17,7 @@ from crdtsync.hub.connectors.mysql.decimals import decimal_reader
 from crdtsync.hub.connectors.mysql.table_maps import LoggedColumn, Type, Unreadable
 from crdtsync.hub.connectors.mysql.tables import Column
 from crdtsync.hub.connectors.mysql.values import Parser
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.kit.json_null import JSON_NULL
 
 INTEGER_BYTES = {Type.TINY: 1, Type.SHORT: 2, Type.INT24: 3, Type.LONG: 4, Type.LONGLONG: 8}
 UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

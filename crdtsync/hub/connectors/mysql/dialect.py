@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from crdtsync.hub.catalogue import Column, TableDefinition
 from crdtsync.hub.connectors import ddl
 from crdtsync.hub.connectors.mysql.database import quote, table_name
+from crdtsync.hub.kit.catalogue import Column, TableDefinition
 
 INDEX_BYTES = 3072
 KEY_CHARACTERS = 255  # of a text in a key that has no size of its own, so that three fit into an index

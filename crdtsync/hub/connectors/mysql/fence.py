@@ -22,8 +22,8 @@ from pymysql.constants import ER
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.fences import TABLE, WAIT_SECONDS, Fence, superseded
-from crdtsync.hub.state import short_digest
-from crdtsync.hub.terms import Term
+from crdtsync.hub.kit.terms import Term
+from crdtsync.hub.store.state import short_digest
 
 log = logging.getLogger("crdtsync.hub")
 

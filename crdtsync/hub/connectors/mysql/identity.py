@@ -16,7 +16,7 @@ from crdtsync.hub.connectors import hub_marks
 from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, error_number, table_name, text_literal
 from crdtsync.hub.connectors.mysql.position import Position
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 
 CREATE = (

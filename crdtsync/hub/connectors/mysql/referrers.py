@@ -7,7 +7,6 @@ import unicodedata
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from crdtsync.hub import codec
 from crdtsync.hub.connectors.mysql.database import quoted
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.row_events import Row
@@ -15,6 +14,7 @@ from crdtsync.hub.connectors.mysql.rows import RowFormat
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import Reference, Relation
+from crdtsync.hub.store import codec
 
 ROWS_AT_ONCE = 5000
 ROWS_MAX = 10_000_000  # a larger table is not indexed

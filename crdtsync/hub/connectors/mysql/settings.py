@@ -11,8 +11,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 PORT = 3306
 PARAMETERS = ("socket", "ssl-mode", "ssl-ca", "ssl-cert", "ssl-key")

@@ -17,11 +17,11 @@ from uuid import UUID
 
 import msgspec
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connectors.mysql.charsets import UTF8, Charsets, utf8
 from crdtsync.hub.connectors.mysql.database import quote, text_literal
 from crdtsync.hub.connectors.mysql.tables import Column
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.json_null import JSON_NULL
 
 Parser = Callable[[bytes], Any]
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import opensearchpy
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
 from crdtsync.hub.connectors.opensearch import scanning, whole_rows
 from crdtsync.hub.connectors.opensearch.identity import Cluster
@@ -17,9 +16,10 @@ from crdtsync.hub.connectors.opensearch.indexes import Index
 from crdtsync.hub.connectors.opensearch.server import Server
 from crdtsync.hub.connectors.opensearch.settings import INDEX_ADVICE, INDEX_NAME, OpenSearchSettings, index_of
 from crdtsync.hub.connectors.opensearch.writer import Batch, Tombstones
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow, System
-from crdtsync.hub.whole_rows import WholeRow
 
 
 class OpenSearch(Connector):

@@ -12,7 +12,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.opensearch.server import Server
 from crdtsync.hub.connectors.opensearch.writer import Tombstones
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit.identities import Identity, Mark
 
 DOCUMENT = "marks"  # its id; that of a tombstone is a hash
 MARKS_MAX = 100  # those that were left longest ago are dropped

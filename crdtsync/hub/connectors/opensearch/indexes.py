@@ -15,9 +15,9 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 from opensearchpy import AuthorizationException, NotFoundError, RequestError
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Notes, Unavailable
 from crdtsync.hub.connectors.opensearch.server import Server, reason_of
+from crdtsync.hub.kit import jsontext
 
 GRACE_SECONDS = 5.0  # an operator who has deleted an index gets this long to create it again
 DEFINITION_BYTES_MAX = 48_000  # compressed

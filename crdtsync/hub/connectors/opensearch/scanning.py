@@ -11,11 +11,11 @@ from typing import Any
 
 import opensearchpy
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Page, Unavailable
 from crdtsync.hub.connectors.documents import PageSize, stored_event
 from crdtsync.hub.connectors.opensearch.indexes import Definitions, Index
 from crdtsync.hub.connectors.opensearch.server import PAGE, Server
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 
 REFRESH_WAIT_MAX = 10.0  # s

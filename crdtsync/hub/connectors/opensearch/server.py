@@ -12,10 +12,10 @@ from urllib.parse import urlsplit
 import opensearchpy
 from opensearchpy import TransportError
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.opensearch.settings import OpenSearchSettings
+from crdtsync.hub.kit import jsontext
 
 PAGE = 1000
 # Errors of an item that would fail every other item too, so that they are a reason to wait and not for dead letters.

@@ -11,8 +11,8 @@ import msgspec
 
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, Table
-from crdtsync.hub.units import Seconds
 
 INDEX_NAME = re.compile(r'(?![-_+]|\.\.?$)[^A-Z\\/*?"<>|,#:\s]{1,255}')
 INDEX_ADVICE = 'must be the name of one index or alias, in lower case, without spaces or any of \\ / * ? " < > | , # :'

@@ -13,8 +13,8 @@ from crdtsync.hub.connectors.documents import stored_event
 from crdtsync.hub.connectors.opensearch.server import PAGE, Server
 from crdtsync.hub.connectors.opensearch.settings import index_of
 from crdtsync.hub.connectors.opensearch.writer import ID_BYTES_MAX
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.whole_rows import WholeRow
 
 FORBIDDEN = "The user may not read the documents of the index."
 

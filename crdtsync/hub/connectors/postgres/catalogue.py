@@ -1,4 +1,4 @@
-"""Describes the tables of a PostgreSQL database in the terms of `crdtsync.hub.catalogue`, and creates tables."""
+"""Describes the tables of a PostgreSQL database in the terms of `crdtsync.hub.kit.catalogue`, and creates tables."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from crdtsync.hub.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connectors import ddl
 from crdtsync.hub.connectors.postgres.database import OTHER_KINDS, Database, table_name, unavailable_on_error
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 
 KINDS: dict[str, ColumnKind] = {
     **dict.fromkeys(("int2", "int4", "int8", "oid"), "integer"),

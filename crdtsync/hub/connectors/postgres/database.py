@@ -11,7 +11,6 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors, extensions
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import hub_marks
 from crdtsync.hub.connectors.fences import UNFENCED, Fence
@@ -19,6 +18,7 @@ from crdtsync.hub.connectors.postgres import poolers, values
 from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.kit import jsontext
 
 SERVER_VERSION_MIN = 14_0000  # pgoutput passes on logical messages, which mark the hub's own writes
 # Not set when connecting, because PgBouncer would leave it to the next client that has no name.

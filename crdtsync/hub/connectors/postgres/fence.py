@@ -25,7 +25,7 @@ from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.connectors.postgres.poolers import is_proxied
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.terms import Term
+from crdtsync.hub.kit.terms import Term
 
 log = logging.getLogger("crdtsync.hub")
 

@@ -16,7 +16,7 @@ from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.connectors.postgres.database import PROCESS, Database, table_name
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 
 CREATE = f"CREATE TABLE {TABLE} (hub text, system_name text, counter bigint NOT NULL, PRIMARY KEY (hub, system_name))"

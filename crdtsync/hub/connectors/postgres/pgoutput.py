@@ -16,12 +16,12 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.hub import compiled
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.position import Commit
 from crdtsync.hub.connectors.postgres.rows import KEY_CHANGE_STEP, NUMBER_MAX, Source, lsn_of, version_at
-from crdtsync.hub.packed import PackedEvent
+from crdtsync.hub.kit.packed import PackedEvent
+from crdtsync.hub.store import compiled
 
 EPOCH = 946_684_800  # PostgreSQL counts microseconds from 2000
 BEGIN, COMMIT, DELETE, INSERT, MESSAGE, RELATION, TRUNCATE, UPDATE = b"BCDIMRTU"

@@ -12,14 +12,14 @@ from decimal import Decimal
 from functools import cached_property
 from typing import Any
 
-from crdtsync.hub import compiled
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Relation
 from crdtsync.hub.connectors.table_sources import TableSource
-from crdtsync.hub.packed import PackedEvent
+from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import compiled
 
 NUMBER_BITS = 12  # leaves 2 PiB of log within 63 bits
 NUMBER_MAX = (1 << NUMBER_BITS) - 1  # later changes share it, and are `current`, so that each overrides the last

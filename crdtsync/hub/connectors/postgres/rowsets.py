@@ -15,11 +15,12 @@ from types import NoneType
 from typing import Any
 from uuid import UUID
 
-from crdtsync.hub import compiled, jsontext
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import Column, Database, Relation
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.json_null import JSON_NULL
+from crdtsync.hub.store import compiled
 
 Rows = list[Mapping[str, Any]]  # the columns other than the key
 

@@ -13,8 +13,8 @@ from psycopg2.extensions import parse_dsn
 from crdtsync.config import is_loopback
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.table_modes import Options
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 __all__ = ["Options", "Settings"]
 

@@ -16,8 +16,9 @@ from uuid import UUID
 
 import msgspec
 
-from crdtsync.hub import compiled, jsontext
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.json_null import JSON_NULL
+from crdtsync.hub.store import compiled
 
 Parser = Callable[[str], Any]  # raises ValueError for what must stay text
 Columns = list[tuple[str, Parser | None]]  # the name and the parser of each; text has no parser

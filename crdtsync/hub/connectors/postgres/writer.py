@@ -17,7 +17,6 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors
 
-from crdtsync.hub import compiled
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
@@ -32,6 +31,7 @@ from crdtsync.hub.connectors.postgres.violations import Violations
 from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import compiled
 
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
 REFUSALS = ("22", "23", "27", "P0", "54", "428C9")

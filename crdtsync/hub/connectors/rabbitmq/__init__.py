@@ -18,8 +18,8 @@ from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Connector, Event, Page
 from crdtsync.hub.connectors import cloudevents, messages
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.rabbitmq.session import Refused, Session
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, Table
-from crdtsync.hub.units import Seconds
 
 SHORT_STRING_MAX = 255
 HEADER_BYTES_MAX = 64 << 10  # all headers must fit into one frame

@@ -10,9 +10,9 @@ from crdtsync.hub.connector import Connector, Page, Problem, Result, Write
 from crdtsync.hub.connectors.redis import cache, identity, losses, streams, whole_rows
 from crdtsync.hub.connectors.redis.client import Client, pack, pairs
 from crdtsync.hub.connectors.redis.settings import RedisOptions, RedisSettings
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit.identities import Identity
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow, System
-from crdtsync.hub.whole_rows import WholeRow
 
 OK = Result()
 MODE_OF = {"store_as": "write-through", "ttl": "write-through"}

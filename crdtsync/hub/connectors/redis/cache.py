@@ -9,12 +9,13 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
-from crdtsync.hub import compiled, jsontext
 from crdtsync.hub.connector import Page, Write
 from crdtsync.hub.connectors.documents import PageSize, stored_event
 from crdtsync.hub.connectors.messages import record_of
 from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs, refused
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import compiled
 
 
 def _around_key(flow: Flow) -> tuple[str, str]:

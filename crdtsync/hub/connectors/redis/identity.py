@@ -12,7 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from crdtsync.hub.connectors.redis import cache
 from crdtsync.hub.connectors.redis.client import Client, refused
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.spec import Flow
 
 DEFAULT_PORT = 6379

@@ -8,8 +8,8 @@ from urllib.parse import urlsplit
 from crdtsync.config import is_loopback
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.messages import Format
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Count, Table
-from crdtsync.hub.units import Seconds
 
 
 class RedisSettings(Table, kw_only=True):

@@ -11,8 +11,8 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors.documents import stored_event
 from crdtsync.hub.connectors.redis import cache
 from crdtsync.hub.connectors.redis.client import Client, Command, refused
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.whole_rows import WholeRow
 
 READS = {"string": "GET", "hash": "HGETALL"}  # other types need DUMP and RESTORE, which many servers deny
 

@@ -28,9 +28,9 @@ from crdtsync.hub.connectors.shopify.records import WRITABLE, number
 from crdtsync.hub.connectors.shopify.usage import Usage, written_paths
 from crdtsync.hub.connectors.shopify.validation import ONLY_WRITTEN, mistakes
 from crdtsync.hub.connectors.shopify.webhooks import Webhooks
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit.identities import Identity
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow, System
-from crdtsync.hub.whole_rows import WholeRow
 
 # What `poll` follows for each resource.  Customers cannot be searched by the time of day.
 FEEDS = {"orders": ["orders"], "products": ["PRODUCT", "PRODUCT_VARIANT", "products"], "customers": []}

@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
 from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
 from crdtsync.hub.connectors.shopify.settings import Settings
+from crdtsync.hub.kit import jsontext
 
 log = logging.getLogger(__name__)
 

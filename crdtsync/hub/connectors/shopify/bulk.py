@@ -7,13 +7,13 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Page, Unavailable
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.connectors.shopify import queries
 from crdtsync.hub.connectors.shopify.api import Api, chunks
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import variant_from_node
+from crdtsync.hub.kit import jsontext
 
 log = logging.getLogger(__name__)
 

@@ -11,9 +11,9 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connectors.shopify.api import Node
 from crdtsync.hub.connectors.shopify.mutations import Mutation
+from crdtsync.hub.kit import jsontext
 
 JSON_TYPES = ("json", "money", "rating", "link", "dimension", "volume", "weight")  # and all lists
 TRUTHS = {"true": "true", "1": "true", "false": "false", "0": "false"}

@@ -7,8 +7,8 @@ from typing import Annotated, Literal
 
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 API_VERSION = "2026-10"
 API_VERSION_MIN = "2026-01"  # the first with changeFromQuantity and @idempotent

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connectors.shopify.metafields import Name
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 
 METAFIELD_ROOTS = ("metafields", "variant_metafields")

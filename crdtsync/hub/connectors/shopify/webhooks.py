@@ -6,7 +6,6 @@ import base64
 import hmac
 import time
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Receipt, Request
 from crdtsync.hub.connectors.shopify import records
 from crdtsync.hub.connectors.shopify.api import Node
@@ -17,6 +16,7 @@ from crdtsync.hub.connectors.shopify.orders.stock import has_returns
 from crdtsync.hub.connectors.shopify.records import gid, number
 from crdtsync.hub.connectors.shopify.settings import Settings
 from crdtsync.hub.connectors.shopify.usage import Usage
+from crdtsync.hub.kit import jsontext
 
 ABOUT_ORDERS = ("refunds", "returns", "fulfillment_orders", "reverse_fulfillment_orders")
 RESOURCES = {"inventory_levels": "products", **dict.fromkeys(ABOUT_ORDERS, "orders")}  # others start with theirs

@@ -14,7 +14,7 @@ from crdtsync.hub.connectors.shopify.api import Node
 from crdtsync.hub.connectors.shopify.customers import Customer, CustomerWriter, customer_input, saving
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import CUSTOMER_FIELDS
-from crdtsync.hub.whole_rows import WholeRow
+from crdtsync.hub.kit.whole_rows import WholeRow
 
 
 class Content(TypedDict):

@@ -45,7 +45,7 @@ from crdtsync.hub.connectors.sqlite.settings import Settings
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
 from crdtsync.hub.connectors.sqlite.writer import Refused, Writer, commit
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 

@@ -1,4 +1,4 @@
-"""Describes the tables of a SQLite file in the terms of `crdtsync.hub.catalogue`, and creates tables."""
+"""Describes the tables of a SQLite file in the terms of `crdtsync.hub.kit.catalogue`, and creates tables."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from collections.abc import Sequence
 from contextlib import closing
 from itertools import groupby
 
-from crdtsync.hub.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors import ddl
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sqlite import fitting
 from crdtsync.hub.connectors.sqlite.database import Database, Row, Transaction
 from crdtsync.hub.connectors.sqlite.layout import layout_of
+from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
 # The first pattern that occurs in a declared type gives its kind.

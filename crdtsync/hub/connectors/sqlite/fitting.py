@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from crdtsync.hub.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sqlite.database import Transaction
+from crdtsync.hub.kit.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 
 IS_NUMBER = "typeof({0}) IN ('integer', 'real')"
 # The condition that a value of each kind meets.

@@ -11,7 +11,7 @@ from crdtsync.hub.connectors import hub_marks
 from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
-from crdtsync.hub.identities import Identity, Mark
+from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 
 CREATE = (

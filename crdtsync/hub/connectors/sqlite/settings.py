@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Annotated
 
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 
 class Settings(Table, kw_only=True):

@@ -6,9 +6,9 @@ from crdtsync.hub.connectors.share_filter import ALL_ROWS, condition_on, integer
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sqlite.database import Transaction
 from crdtsync.hub.connectors.sqlite.layout import Layout
-from crdtsync.hub.shares import partition_of
+from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import KEY_BYTES_MAX
+from crdtsync.hub.store.state import KEY_BYTES_MAX
 
 
 def share_condition(db: Transaction, flow: Flow, layout: Layout) -> str:

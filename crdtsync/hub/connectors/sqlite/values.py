@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from typing import Any
 
-from crdtsync.hub import jsontext
+from crdtsync.hub.kit import jsontext
 
 KINDS = {"JSON": "json", "BOOL": "boolean", "BOOLEAN": "boolean"}  # declared types that SQLite has no storage class for
 

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
 from crdtsync.hub.connectors.woocommerce import clock_changes
 from crdtsync.hub.connectors.woocommerce.events import Item, modified
 from crdtsync.hub.connectors.woocommerce.settings import Settings
+from crdtsync.hub.kit import jsontext
 
 PAGE = 100  # the most items in a page or a batch
 ADVICE = {

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues, is_two_way
@@ -27,9 +26,10 @@ from crdtsync.hub.connectors.woocommerce.order_writes import NoteWriter, OrderWr
 from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
 from crdtsync.hub.connectors.woocommerce.shipments import ShipmentWriter
 from crdtsync.hub.connectors.woocommerce.writer import Writer
-from crdtsync.hub.identities import Identity
+from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.identities import Identity
+from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow, System
-from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 log = logging.getLogger("crdtsync.hub.woocommerce")
 

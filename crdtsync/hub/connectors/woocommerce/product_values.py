@@ -8,7 +8,7 @@ from typing import Any
 
 from crdtsync.hub.connectors.woocommerce.events import Item
 from crdtsync.hub.connectors.woocommerce.texts import as_text, stored_sku
-from crdtsync.hub.spelling import plain_form
+from crdtsync.hub.kit.spelling import plain_form
 
 REGULAR, SALE, STOCK = "regular_price", "sale_price", "stock_quantity"
 AMOUNTS = (REGULAR, SALE, "weight")

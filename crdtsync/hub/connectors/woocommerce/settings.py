@@ -6,8 +6,8 @@ from typing import Annotated
 
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
-from crdtsync.hub.units import Seconds
 
 
 class Settings(Table, kw_only=True):

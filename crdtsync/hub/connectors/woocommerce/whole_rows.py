@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypedDict
 
-from crdtsync.hub import expressions
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone, path_of
@@ -20,8 +19,9 @@ from crdtsync.hub.connectors.woocommerce.product_values import STOCK
 from crdtsync.hub.connectors.woocommerce.reader import QUERIES
 from crdtsync.hub.connectors.woocommerce.texts import as_text, to_html
 from crdtsync.hub.connectors.woocommerce.writer import Writer
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.whole_rows import CascadedRows, WholeRow
 
 VARIATIONS = "variations"
 # The shop computes these, or has them twice.  It ignores any other field that it does not take.

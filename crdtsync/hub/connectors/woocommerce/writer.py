@@ -23,8 +23,8 @@ from crdtsync.hub.connectors.woocommerce.events import (
 from crdtsync.hub.connectors.woocommerce.product_values import STOCK
 from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
 from crdtsync.hub.connectors.woocommerce.texts import as_text, stored_sku, to_html
+from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.spelling import plain_form
 
 TEXT = (*NUMBERS_AS_TEXT, "name", *DESCRIPTIONS)
 COMPARED = (*TEXT, STOCK)

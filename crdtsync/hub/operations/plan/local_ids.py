@@ -13,14 +13,14 @@ from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns, id_columns
 from crdtsync.hub.connector import Connector, Unavailable
+from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids import matching, origins
 from crdtsync.hub.ids.checks import match_columns, obstacle
 from crdtsync.hub.ids.keys import Spelling
 from crdtsync.hub.ids.pairs import SET_UP, Keys, Pair, Pairs
 from crdtsync.hub.ids.tables import Tables
-from crdtsync.hub.pages import chunks
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 
 class TemporaryPairs(Pairs):

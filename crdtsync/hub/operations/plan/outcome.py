@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from crdtsync.hub.effects import Action, Effect
+from crdtsync.hub.gate.effects import Action, Effect
 from crdtsync.hub.merge.flow_conflicts import Kind
 from crdtsync.hub.operations.comparison import KeySet
 from crdtsync.hub.spec import Flow, HubConfig

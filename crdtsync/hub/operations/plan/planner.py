@@ -9,9 +9,9 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError
-from crdtsync.hub import state
 from crdtsync.hub.config import shops
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.addresses import note_addresses
 from crdtsync.hub.identity.checks import doubt
 from crdtsync.hub.ids.origins import store_origins
@@ -23,10 +23,10 @@ from crdtsync.hub.operations.plan.sources import Progress, SourceReading, comput
 from crdtsync.hub.operations.plan.systems import Systems
 from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayWrites
 from crdtsync.hub.operations.sides import Target, sides_of
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.worker import Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import Worker
 
 
 def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done, total: None) -> Row:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations.description import FlowInfo, describe
 from crdtsync.hub.records.merged import VERSION_STEP, Published, next_version
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 
 class Previous:
@@ -20,8 +19,8 @@ class Previous:
         self._originals = originals
         self.has_run = copy.rows.get(state.CONFIG) is not None
         self._flows = {flow.name: flow for flow in describe(copy).flows} if self.has_run else {}
-        self._version = next_version(0)
-        time.sleep(VERSION_STEP / 1e6)  # so that every change in the copy gets a higher version
+        self._version = next_version(0, copy.clock.time())
+        copy.clock.sleep(VERSION_STEP / 1e6)  # so that every change in the copy gets a higher version
 
     def flow(self, route: Route) -> FlowInfo | None:
         """As it was under the same name."""

@@ -9,12 +9,12 @@ from typing import Any
 
 import crdtsync
 from crdtsync.errors import BucketNotHeld
-from crdtsync.hub import state
-from crdtsync.hub.json_null import as_none
+from crdtsync.hub.core.pages import chunks
+from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.logs import copies
-from crdtsync.hub.pages import chunks
 from crdtsync.hub.spec import HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 # Logs that a plan does not need, and what points into them.
 LEFT_OUT = (

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from graphlib import TopologicalSorter
 from itertools import chain
 
-from crdtsync.hub import state
 from crdtsync.hub.config.derived import definition_of, fingerprint
 from crdtsync.hub.connector import Event
-from crdtsync.hub.connector_faults import check_page
+from crdtsync.hub.core.pages import Origin, chunks
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.derived.derivation import Derivation
 from crdtsync.hub.gate import addresses, allowances, preview
 from crdtsync.hub.gate.policy import Harm, judge
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.remapping import remap_links
+from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.merge.flow_conflicts import Kind, open_conflicts_of
 from crdtsync.hub.merge.service_edits import comparable
@@ -27,9 +27,8 @@ from crdtsync.hub.operations.plan.previous import Previous
 from crdtsync.hub.operations.plan.systems import ReadOnly
 from crdtsync.hub.operations.reading import is_key, record_keys
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.pages import Origin, chunks
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.store import state
 
 Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known
 
@@ -65,7 +64,7 @@ class SourceReading:
         for event in events:
             event.resource, event.id = self._flow.resource or event.resource, ""
         if events:
-            self._intake.apply(events, Origin("scan", time.time(), self._flow.name, baseline=True))
+            self._intake.apply(events, Origin("scan", self._pipeline.clock.time(), self._flow.name, baseline=True))
 
     def _comparison(self) -> Comparison:
         def show_progress(_asked_system: bool) -> None:
@@ -109,7 +108,7 @@ class SourceReading:
         vanished = {each.key: Vanished(each.link.version, each.link.ref) for each in absent if each.link.exists}
         if self._flow.deletes and (vanished or outside):
             self._judge_missing(comparison, list(vanished), outside)
-        for events in comparison.deletions(vanished):
+        for events in filter(None, comparison.deletions(vanished)):
             self._apply(events)
 
     def _judge_missing(self, comparison: Comparison, vanished: list[str], outside: list[str]) -> None:

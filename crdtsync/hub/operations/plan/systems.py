@@ -8,19 +8,19 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Page, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.ids.reading import Reader
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.operations.plan.local_ids import PlannedTables
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
 from crdtsync.hub.tables.differences import Differences
 from crdtsync.hub.tables.keeper import Known
 from crdtsync.hub.tables.likeness import Likeness
-from crdtsync.hub.whole_rows import WholeRow
 
 
 class ReadOnly(Connector):

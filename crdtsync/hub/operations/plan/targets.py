@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Literal
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.effects import change_example
+from crdtsync.hub.core.pages import Item, chunks
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import cascades
 from crdtsync.hub.gate.claims import Claim, Claims, Survey
+from crdtsync.hub.gate.effects import change_example
 from crdtsync.hub.gate.policy import CHANGED_QUERY, Cause, Harm, judge
 from crdtsync.hub.links.edit import fields_of
 from crdtsync.hub.mapping.sameness import is_stored_form
@@ -24,10 +25,9 @@ from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.pages import Item, chunks
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.store import state
 
 # Writes wait or pass together if they have the same cause, or follow from the answer to the same question.
 Group = Cause | Question | Literal["existing"]

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.catalogue import Catalogue
 from crdtsync.hub.config import parse
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.setup import entities
 from crdtsync.hub.operations.setup.addresses import Address, addresses

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
-from crdtsync.hub.catalogue import Catalogue, Column, TableDefinition
+from crdtsync.hub.kit.catalogue import Catalogue, Column, TableDefinition
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, plain_name
 from crdtsync.hub.operations.setup.undeclared import undeclared_references

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from crdtsync.hub.catalogue import TableDefinition
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.names import Names

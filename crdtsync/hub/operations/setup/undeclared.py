@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from crdtsync.hub.catalogue import TableDefinition
+from crdtsync.hub.kit.catalogue import TableDefinition
 
 WORD = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z\d]+")
 

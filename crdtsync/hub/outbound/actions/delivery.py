@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from itertools import chain
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pages import Item
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues, verifications
@@ -14,8 +15,7 @@ from crdtsync.hub.outbound.actions.starts import is_backfilled, scanned_sources
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.delivery import LINGER, Delivery
 from crdtsync.hub.outbound.writer import Writer
-from crdtsync.hub.pages import Item
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import state
 
 
 class ActionDelivery(Delivery):
@@ -44,7 +44,7 @@ class ActionDelivery(Delivery):
 
     def _serve(self, requests: queues.Reader) -> None:
         """Only the replay of a dead letter sends what the planner has held back."""
-        entries = requests.take(0, self._flow.batch_size)
+        entries = requests.take(self._flow.batch_size)
         self._serving = bool(entries)
         for force in (False, True):
             keys = [key for _, entry in entries if ("replay" in entry) == force for key in entry["keys"]]

@@ -5,18 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.hub import expressions, state
 from crdtsync.hub.config import shops
 from crdtsync.hub.config.ids import path_of
+from crdtsync.hub.core.pages import Invalid, chunks
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.quarantine import letter_prefix
+from crdtsync.hub.kit import expressions
 from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.shop_ids import shop_id
-from crdtsync.hub.pages import Invalid, chunks
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.lines import LineIndex
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store import state
 
 
 class Lines:

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
 
 from msgspec import Struct
 
-from crdtsync.hub import state
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.config.shops import is_action, sources_of
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 
 class Start(Struct, array_like=True):
@@ -39,7 +38,7 @@ def note_starts(config: HubConfig, store: State) -> None:
     flows = {flow.name: flow for flow in config.flows if is_action(config, flow)}
     stored = {name: Start(*row) for name, row in store.rows.items(state.ACTIONS)}
     store.rows.delete_all([state.ACTIONS + name for name in stored if name not in flows])
-    now = time.time()
+    now = store.clock.time()
     last_run = max((min(beat["time"], now) for _, beat in store.rows.items(state.HEARTBEATS)), default=now)
     for name, flow in flows.items():
         if name not in stored or stored[name].dry_run != flow.dry_run:
@@ -48,7 +47,7 @@ def note_starts(config: HubConfig, store: State) -> None:
 
 def start_of(store: State, flow: Flow) -> Start:
     row = store.rows.get(state.ACTIONS + flow.name)
-    return Start(time.time(), flow.dry_run, time.time()) if row is None else Start(*row)
+    return Start(store.clock.time(), flow.dry_run, store.clock.time()) if row is None else Start(*row)
 
 
 def scanned_sources(pipeline: Pipeline, flow: Flow) -> list[Route]:

@@ -6,14 +6,13 @@ cursor is stored after each.  So neither a retry nor a restart sends a record's 
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from typing import Any
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.change_log import ends_prefix
 from crdtsync.hub.logs.change_starts import ERASURES
@@ -22,10 +21,10 @@ from crdtsync.hub.outbound.changes.progress import Progress, Refusal
 from crdtsync.hub.outbound.changes.reader import ChangeReader, Entry, Step
 from crdtsync.hub.outbound.changes.sender import Batch, Sender
 from crdtsync.hub.outbound.delivery import LINGER, Interrupted
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import VERSION_STEP
 from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 READ_MIN = 200  # changes at a time, however small the flow's batches are
 
@@ -41,7 +40,7 @@ class ChangeDelivery:
         self._follower: _Follower | None = None  # it outlasts a failure, so that nothing is read or sent again
 
     def _run(self, worker: Worker) -> None:
-        if self._pipeline.standing.format < 2:
+        if self._pipeline.layouts.standing.format < 2:
             worker.state = "waiting"  # until then the log has no values
             worker.sleep(WAKE)
             return
@@ -94,9 +93,9 @@ class _Follower:
             while True:
                 self._go_on()
                 # Before the log is read: a request is answered only after the changes that came before it.
-                requests = queue.take(0, flow.batch_size)
-                if not requests and time.monotonic() < due:
-                    self._worker.sleep(min(WAKE, due - time.monotonic()))
+                requests = queue.take(flow.batch_size)
+                if not requests and self._store.clock.monotonic() < due:
+                    self._worker.sleep(min(WAKE, due - self._store.clock.monotonic()))
                     continue
                 if self._send_changes(until_caught_up=bool(requests)):
                     continue
@@ -104,7 +103,7 @@ class _Follower:
                     self._serve(requests)
                     queue.done(requests)
                 elif flow.tier == "batch":
-                    due = time.monotonic() + flow.every
+                    due = self._store.clock.monotonic() + flow.every
                 elif appends.next(timeout=WAKE) is not None:
                     while appends.next(timeout=0) is not None:
                         pass
@@ -131,7 +130,7 @@ class _Follower:
         while self._batch or self._entries:
             self._go_on()
             if self._flow.tier != "critical":
-                self._worker.yield_to_critical()
+                self._worker.block(self._worker.yield_to_critical())
             self._batch = self._batch or self._next_batch()
             self._finish(*self._batch)
             self._batch = None

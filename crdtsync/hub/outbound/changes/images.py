@@ -16,12 +16,12 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from crdtsync.hub import state
 from crdtsync.hub.logs.change_log import Change, ChangeLog
 from crdtsync.hub.outbound.changes.pages import Positions, Walk
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.stored import read_merged, read_published
-from crdtsync.hub.state import State
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 KEYS_MAX = 100_000
 BYTES_MAX = 32 << 20

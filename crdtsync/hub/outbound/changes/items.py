@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from crdtsync.hub import expressions, state
 from crdtsync.hub.connector import Transition, Write
-from crdtsync.hub.json_null import as_none
+from crdtsync.hub.core.pages import Invalid, Item
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.outbound.changes.images import Values
 from crdtsync.hub.outbound.changes.reader import Step
-from crdtsync.hub.pages import Invalid, Item
+from crdtsync.hub.store import state
 
 
 class ChangeItems:

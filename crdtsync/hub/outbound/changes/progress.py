@@ -7,22 +7,21 @@ until a person drops it.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from crdtsync.hub import codec, state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import change_starts, cursors, dead_letters
 from crdtsync.hub.logs.change_starts import Start
 from crdtsync.hub.logs.cursors import Cursor, Position
 from crdtsync.hub.outbound.changes.pages import Positions
 from crdtsync.hub.outbound.changes.reader import Step
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.store import codec, state
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -41,7 +40,7 @@ class Progress:
         """Places the cursor of a flow that is new, or has a new `since`."""
         self._store, self._log, self._flow = pipeline.state, pipeline.change_log, route.flow
         # The start is stored already, unless a hub with another version of the file has removed it.
-        self.start = change_starts.note(self._store, self._flow, route.fingerprint, time.time())
+        self.start = change_starts.note(self._store, self._flow, route.fingerprint, pipeline.clock.time())
         cursor = cursors.load(self._store, self._flow.name, route.fingerprint) if self.start.has_cursor else None
         self._cursor = cursor or Cursor(self._flow.entity, route.fingerprint, {}, 0)
         if cursor is None:
@@ -89,10 +88,12 @@ class Progress:
 
     def _loss(self, reason: str) -> dict[str, Any]:
         flow = self._flow
-        id = dead_letters.delivery_id(flow, f"\0{state.unique_id()}")
+        id = dead_letters.delivery_id(flow, f"\0{self._store.clock.unique_id()}")
         log.warning("%s: %s", flow.name, reason)
         return {
-            state.DEAD_LETTERS + id: dead_letters.letter(id, "delivery", flow.system, flow, reason=reason, lost=True)
+            state.DEAD_LETTERS + id: dead_letters.letter(
+                id, self._store.clock.time(), "delivery", flow.system, flow, reason=reason, lost=True
+            )
         }
 
     def advance(self, positions: Positions) -> None:
@@ -114,12 +115,14 @@ class Progress:
         # `forget` looks for the letter of an erasure by the record's key.
         id = dead_letters.delivery_id(flow, step.key if step.kind == "erase" else f"\0{step.id}")
         log.warning("%s: a change of %s:%s is dead letter %s: %s", flow.name, flow.entity, step.key, id, refusal.reason)
-        letter = dead_letters.letter(id, "delivery", flow.system, flow, key=step.key, correlation=step.correlation)
+        letter = dead_letters.letter(
+            id, self._store.clock.time(), "delivery", flow.system, flow, key=step.key, correlation=step.correlation
+        )
         letter |= {"reason": refusal.reason, "attempts": refusal.attempts, "payload": refusal.payload}
         self._store.rows.put(state.DEAD_LETTERS + id, letter | {"change": codec.pack(step)})
 
     def _write(self, rows: dict[str, Any]) -> None:
-        self._cursor.committed = time.time()
+        self._cursor.committed = self._store.clock.time()
         with self._store.bucket.batch():
             for key, row in (rows | {state.CURSORS + self._flow.name: self._cursor}).items():
                 self._store.rows.put(key, row)

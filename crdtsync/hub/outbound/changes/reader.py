@@ -13,7 +13,7 @@ from crdtsync.hub.logs.cursors import Position
 from crdtsync.hub.outbound.changes.images import Images, Lookahead, Values
 from crdtsync.hub.outbound.changes.pages import START, Positions, Stretch, Walk
 from crdtsync.hub.records.merged import VERSION_STEP
-from crdtsync.hub.state import State
+from crdtsync.hub.store.state import State
 
 OVERTAKEN = "It reached this node after later changes of its record had been sent, as happens after a failover."
 NOT_WHOLE = "The record was deleted while its key changed, so only its changed fields are known."

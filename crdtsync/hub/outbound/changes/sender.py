@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import nullcontext
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
+from crdtsync.hub.core.pages import Item
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.changes.items import ChangeItems
 from crdtsync.hub.outbound.changes.progress import Refusal
 from crdtsync.hub.outbound.changes.reader import Step
@@ -17,11 +18,9 @@ from crdtsync.hub.outbound.delivery import OUTCOMES, spans_of
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.weights import LARGE_BYTES_MAX
 from crdtsync.hub.outbound.writer import Writer
-from crdtsync.hub.pages import Item
-from crdtsync.hub.pieces import Reference
-from crdtsync.hub.pii import masked
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import Worker, backoff
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.store.pii import masked
+from crdtsync.hub.tasks.worker import Worker, backoff
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -91,7 +90,10 @@ class Sender:
             spans.end(writes, results)
         self._measure(items, results, batch.forced)
         retried = [(write, result) for write, result in zip(writes, results, strict=True) if result.status == "retry"]
-        waits = (max(result.retry_after, backoff(self._flow, batch.attempts[write.key])) for write, result in retried)
+        waits = (
+            max(result.retry_after, backoff(self._flow, batch.attempts[write.key], self._worker.clock.random))
+            for write, result in retried
+        )
         return max(waits, default=0)
 
     def _settle(self, batch: Batch, item: Item, answer: Result) -> Result:
@@ -111,7 +113,7 @@ class Sender:
         return Result("rejected", reason)
 
     def _measure(self, items: list[Item], results: list[Result], forced: bool) -> None:
-        stats, name, now = self._pipeline.stats, self._flow.name, time.time()
+        stats, name, now = self._pipeline.stats, self._flow.name, self._pipeline.clock.time()
         for status, number in Counter([result.status for result in results]).items():
             stats.count(name, "out", OUTCOMES[status], number)
         if not forced:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.core.pages import Item
 from crdtsync.hub.outbound.ordered.member import Member
 from crdtsync.hub.outbound.ordered.tables import Reference, Tables, texts_of
-from crdtsync.hub.pages import Item
 
 Results = Mapping[str, Mapping[str, Result]]  # of a transaction so far, by flow and key
 

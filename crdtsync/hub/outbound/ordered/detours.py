@@ -7,17 +7,17 @@ a spare value there.
 from __future__ import annotations
 
 import dataclasses
-import random
 import string
 from collections.abc import Sequence
 from datetime import date
 from decimal import Decimal
+from random import Random
 from typing import Any
 from uuid import UUID
 
+from crdtsync.hub.core.pages import Item
 from crdtsync.hub.outbound import spare_keys
 from crdtsync.hub.outbound.ordered.tables import Table, Tables
-from crdtsync.hub.pages import Item
 
 ATTEMPTS = 2 + spare_keys.ATTEMPTS  # NULL, a value of the same shape, and the kinds of spare key
 
@@ -38,7 +38,9 @@ def unique_keys_of(table: Table, items: Sequence[Item]) -> list[tuple[str, ...]]
     return [(name,) for name, found in texts.items() if len(set(found)) == len(found) > 1]
 
 
-def without_unique_values(item: Item, table: Table, keys: Sequence[tuple[str, ...]], attempt: int) -> dict[str, Any]:
+def without_unique_values(
+    item: Item, table: Table, keys: Sequence[tuple[str, ...]], attempt: int, random: Random
+) -> dict[str, Any]:
     """The columns to write first, so that the row gives up its unique values."""
     changed, found = item.write.changed, dict[str, Any]()
     for key in keys:
@@ -47,7 +49,7 @@ def without_unique_values(item: Item, table: Table, keys: Sequence[tuple[str, ..
             found[nullable[-1]] = None
             continue
         for name in reversed(columns):
-            if name not in table.referring and (spare := _spare(changed[name], attempt)) is not None:
+            if name not in table.referring and (spare := _spare(changed[name], attempt, random)) is not None:
                 is_counted = name in table.generated and isinstance(spare, int)
                 found[name] = -abs(spare) if is_counted else spare  # a sequence would follow a large one
                 break
@@ -67,21 +69,21 @@ def sequel(item: Item) -> Item:
     return Item(dataclasses.replace(item.write, only_new=False), item.values)
 
 
-def _spare(wanted: Any, attempt: int) -> Any:
+def _spare(wanted: Any, attempt: int, random: Random) -> Any:
     """A random value that the column may take, or None."""
     if isinstance(wanted, str):
-        return "".join(map(_like, wanted)) if attempt == 1 else _spare_text(wanted, attempt)
+        return "".join(_like(each, random) for each in wanted) if attempt == 1 else _spare_text(wanted, attempt, random)
     if isinstance(wanted, int | float | Decimal) and not isinstance(wanted, bool):
-        return int(_spare_text("0", attempt))
+        return int(_spare_text("0", attempt, random))
     if isinstance(wanted, bytes):
         return random.randbytes(len(wanted))
-    return _spare_text(str(wanted), attempt) if isinstance(wanted, date | UUID) else None
+    return _spare_text(str(wanted), attempt, random) if isinstance(wanted, date | UUID) else None
 
 
-def _spare_text(wanted: str, attempt: int) -> str:
-    return spare_keys.spare_key(wanted, wanted, max(attempt - 2, 0), composite=False)
+def _spare_text(wanted: str, attempt: int, random: Random) -> str:
+    return spare_keys.spare_key(wanted, wanted, max(attempt - 2, 0), random, composite=False)
 
 
-def _like(character: str) -> str:
+def _like(character: str, random: Random) -> str:
     kinds = (string.digits, string.ascii_lowercase, string.ascii_uppercase)
     return random.choice(next((kind for kind in kinds if character in kind), character))

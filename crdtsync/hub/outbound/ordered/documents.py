@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from crdtsync.hub.config.documents import header_of, readers_of
 from crdtsync.hub.config.shops import customer_entities
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.records.lists import decode_document, document_row
 from crdtsync.hub.spec import Flow
 

@@ -10,14 +10,13 @@ changes would hold up their new ones.  So such flows have a window of their own 
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Mapping
 
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.ordered.member import Due, Member
 from crdtsync.hub.outbound.ordered.pieces import pieces_of
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Ends, Window
-from crdtsync.hub.pipeline import Pipeline
 
 OPEN_SECONDS = 30.0  # for which the rest of a source's transaction is awaited
 
@@ -33,7 +32,7 @@ class Finder:
         self._ends: dict[str, Ends] = {}  # of the change log, by entity
         self._open_spans: dict[str, float] = {}  # that are still awaited, by entity
         self._open_since: dict[float, float] = {}  # by when a span began, since when it is known to be open
-        self._was_whole_at = time.monotonic()  # when no span was open
+        self._was_whole_at = pipeline.clock.monotonic()  # when no span was open
         self._last_turn: set[Member] = set()
         self._behind: set[Member] = set()
 
@@ -70,9 +69,9 @@ class Finder:
         while True:  # the lock does not hold back what other nodes write
             self._ends = {entity: log.ends(entity) for entity in logged}
             spans = self._pipeline.boundaries.open_spans(entities)
-            if self._pipeline.standing.alone or all(log.ends(each) == self._ends[each] for each in logged):
+            if self._pipeline.layouts.standing.alone or all(log.ends(each) == self._ends[each] for each in logged):
                 break
-        now = time.monotonic()
+        now = self._pipeline.clock.monotonic()
         since = self._open_since = {began: self._open_since.get(began, now) for began in spans.values()}
         self._open_spans = {entity: began for entity, began in spans.items() if now < since[began] + OPEN_SECONDS}
         if not self._open_spans:
@@ -102,4 +101,4 @@ class Finder:
         """A two-way flow must also get its turn beside sources that are always inside some transaction."""
         if not (member.route.two_way and member.flow.entity in self._open_spans):
             return False
-        return time.monotonic() < self._was_whole_at + OPEN_SECONDS
+        return self._pipeline.clock.monotonic() < self._was_whole_at + OPEN_SECONDS

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from crdtsync.hub import state
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.delivery import LINGER, Interrupted
 from crdtsync.hub.outbound.ordered.documents import WholeDocuments
 from crdtsync.hub.outbound.ordered.finder import Dues, Finder
@@ -21,8 +20,8 @@ from crdtsync.hub.outbound.ordered.retries import Retries
 from crdtsync.hub.outbound.ordered.tables import Tables, first_copy_awaited_by
 from crdtsync.hub.outbound.ordered.transaction import Part, Transaction
 from crdtsync.hub.partitions.seat import JointConnector, Round, Seat
-from crdtsync.hub.pipeline import Pipeline
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -35,7 +34,7 @@ class Group:
         """`worker` is the thread that runs it, and `system` has all flows into the database."""
         self._pipeline, self._worker, self._system = pipeline, worker, system
         self._tiers, self._every = {member.flow.tier for member in members}, members[0].flow.every
-        self._finder, self._retries = Finder(pipeline), Retries()
+        self._finder, self._retries = Finder(pipeline), Retries(pipeline.clock)
         self._documents = WholeDocuments(pipeline)
         self._tables: Tables | None = None
         self._tables_read_at = self._next_batch = 0.0
@@ -56,7 +55,7 @@ class Group:
     @property
     def is_resting(self) -> bool:
         """Whether a change would make no difference now."""
-        return not self.active or time.monotonic() < self._next_batch
+        return not self.active or self._pipeline.clock.monotonic() < self._next_batch
 
     @property
     def is_told_of_commits(self) -> bool:
@@ -74,7 +73,7 @@ class Group:
         if not self.active:
             return False
         if "critical" not in self._tiers:
-            self._worker.yield_to_critical()
+            self._worker.block(self._worker.yield_to_critical())
         return self._deliver_from(self.active)
 
     def _take_part(self, seat: Seat, candidates: Sequence[Member]) -> None:
@@ -93,19 +92,19 @@ class Group:
             self._round = None
 
     def _deliver_from(self, members: Sequence[Member]) -> bool:
-        asked, is_time = time.time(), not self.is_resting
+        asked, is_time = self._pipeline.clock.time(), not self.is_resting
         active = {member.flow.name: member for member in members}
         dues = {active[flow]: Due() for flow in self._read_tables().order if flow in active}
         more = self._deliver_due(dues, takes_changes=is_time)
         self._commit(dues, asked)
         if not more:
-            self._pipeline.behind.difference_update(active)
+            self._pipeline.backpressure.note_idle(active)
         self._retry(dues)
         for member in dues:
             if member.worker.failures:
                 member.worker.succeeded()
         if is_time and "batch" in self._tiers and all(due.is_all for due in dues.values()):
-            self._next_batch = time.monotonic() + self._every
+            self._next_batch = self._pipeline.clock.monotonic() + self._every
         is_busy = more or self._retries.is_busy or any(member.is_busy for member in dues)
         if not (is_busy or self.seat) and self._tiers == {"normal"} and any(due.keys for due in dues.values()):
             self._worker.sleep(LINGER)
@@ -186,7 +185,7 @@ class Group:
                 raise Unavailable(tie.message)
             flows = [member.flow for member in self._system]
             self._tables = Tables(self._pipeline.config, flows, self._worker.connector)
-            self._tables_read_at = time.monotonic()
+            self._tables_read_at = self._pipeline.clock.monotonic()
         return self._tables
 
     # -- delivering
@@ -211,7 +210,7 @@ class Group:
             member.move_rows(dues[member])
         if more and not self._worker.failures:
             critical = (member.flow for member in dues if member.flow.tier == "critical")
-            self._pipeline.behind.update(flow.name for flow in critical if not flow.rate)
+            self._pipeline.backpressure.note_behind(flow.name for flow in critical if not flow.rate)
         for piece in pieces_of(rows, dues) if renaming else pieces:
             self._deliver(dues, piece, first)
         if self._round is not None:
@@ -248,7 +247,7 @@ class Group:
             again, delay = self._write(transaction)
             if not again:
                 return
-            self._pipeline.behind.difference_update(member.flow.name for member in dues)
+            self._pipeline.backpressure.note_idle(member.flow.name for member in dues)
             self._worker.sleep(delay)
             self._go_on()
             parts = transaction.parts
@@ -271,7 +270,7 @@ class Group:
         if transaction.has_written:
             self._retries.notice_write()
         age_max = DOUBTED_SECONDS if transaction.has_refusals else CATALOGUE_SECONDS
-        if time.monotonic() > self._tables_read_at + age_max:
+        if self._pipeline.clock.monotonic() > self._tables_read_at + age_max:
             self._tables = None
         return again, delay
 
@@ -301,7 +300,7 @@ class Group:
         if not (waiting := self._retries.take(self.active)):
             return
         self._go_on()
-        began, transaction, has_cured = time.monotonic(), self._transaction(dues), False
+        began, transaction, has_cured = self._pipeline.clock.monotonic(), self._transaction(dues), False
         for member, keys in waiting.items():
             transaction.add(member.flow.name, keys, force=member.route.two_way, is_repeat=True)
         self._write(transaction)
@@ -309,7 +308,7 @@ class Group:
             results = transaction.parts[member.flow.name].results
             member.forget_letters([key for key in keys if key not in results])
             has_cured |= any(results[key].status == "ok" for key in keys if key in results)
-        self._retries.tried(time.monotonic() - began, has_cured=has_cured)
+        self._retries.tried(self._pipeline.clock.monotonic() - began, has_cured=has_cured)
 
     def _go_on(self) -> None:
         if self._worker.stopping or any(member.worker.paused or not member.may_write() for member in self.active):

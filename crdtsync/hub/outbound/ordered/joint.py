@@ -6,22 +6,20 @@ go on, while the writer sends the partitions' batches through its own connection
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import ExitStack, suppress
 
 from crdtsync import errors
-from crdtsync.hub import state
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.writer import ITEM_ERRORS
 from crdtsync.hub.partitions.dispatcher import PATIENCE_SECONDS
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.seat import Outcome, Participant, Request
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import WAKE, Worker
-from crdtsync.threads import ThreadPool
+from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.support.threads import ThreadPool
 
 ANOTHER_FAILED = "A partition could not do its part of the transaction."
 
@@ -42,19 +40,21 @@ class JointWriter:
 
     def _run(self, worker: Worker) -> None:
         with ThreadPool(max(self._partitions.values()), f"hub round/{self._system}") as pool:
-            deadline = time.monotonic() + PATIENCE_SECONDS
+            deadline = self._pipeline.clock.monotonic() + PATIENCE_SECONDS
             while not worker.stopping:
                 try:
                     has_written = self._take_round(pool)
                 except Unavailable as error:
                     self._seats.clear()
-                    if time.monotonic() > deadline:  # it does not back off, since that would delay a failover
+                    if (
+                        self._pipeline.clock.monotonic() > deadline
+                    ):  # it does not back off, since that would delay a failover
                         worker.failed(Unavailable(f"A partition does not take part in transactions. {error}"))
-                        deadline = time.monotonic() + PATIENCE_SECONDS
+                        deadline = self._pipeline.clock.monotonic() + PATIENCE_SECONDS
                     worker.sleep(WAKE / 2)
                     continue
                 worker.succeeded()
-                deadline = time.monotonic() + PATIENCE_SECONDS
+                deadline = self._pipeline.clock.monotonic() + PATIENCE_SECONDS
                 if not has_written:
                     self._exchange.cuts.wait_for_events(self._system, WAKE)
 
@@ -67,7 +67,7 @@ class JointWriter:
         if not flows:
             self.worker.sleep(WAKE / 4)
             return False
-        seats, round_id = [self._seats[number] for number in numbers], state.unique_id()
+        seats, round_id = [self._seats[number] for number in numbers], self._pipeline.clock.unique_id()
         outcome = Outcome("failed", ANOTHER_FAILED)
         with self._exchange.cuts.round(self._system, self._sources, self.worker) as release_streams:
             try:

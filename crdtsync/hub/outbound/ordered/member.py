@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.core.pages import Invalid, Item
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.links.edit import fields_of
 from crdtsync.hub.logs import cursors, queues
@@ -23,12 +23,11 @@ from crdtsync.hub.outbound.delivery import MOVING_SECONDS, Delivery
 from crdtsync.hub.outbound.one_way import OneWay, RowSource
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.window import Share
-from crdtsync.hub.pages import Invalid, Item
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 
 class FlowUnavailable(Unavailable):
@@ -119,15 +118,15 @@ class Member(Delivery):
         """Forget all that was taken and is not committed."""
         backlog, requests = self._backlog, self._requests
         self.cursor = self._backlog = self._requests = None
-        self._pipeline.behind.discard(self.flow.name)
+        self._pipeline.backpressure.note_idle([self.flow.name])
         if backlog is not None:
             backlog.close()
         if requests is not None:
             requests.close()
 
     def take_requests(self, due: Due) -> None:
-        if self._requests is not None and (self._serving or time.monotonic() > self._next_request):
-            self._next_request = time.monotonic() + WAKE / 2
+        if self._requests is not None and (self._serving or self._pipeline.clock.monotonic() > self._next_request):
+            self._next_request = self._pipeline.clock.monotonic() + WAKE / 2
             due.requests = self._take_requests(self._requests)
             due.forced = list(dict.fromkeys(key for _, entry in due.requests for key in entry["keys"]))
 
@@ -151,7 +150,7 @@ class Member(Delivery):
 
     def advance(self, cursor: Cursor) -> None:
         """Call it for all flows in one batch of the store."""
-        self.cursor, cursor.committed = cursor, time.time()
+        self.cursor, cursor.committed = cursor, self._pipeline.clock.time()
         self._pipeline.state.rows.put(state.CURSORS + self.flow.name, cursor)
 
     def commit(self, due: Due, asked: float) -> None:
@@ -191,10 +190,15 @@ class Member(Delivery):
         """Carry out renames for a while.  The records that have waited for them become due."""
         if self._mover is None:
             return
-        deadline = time.monotonic() + MOVING_SECONDS
+        deadline = self._pipeline.clock.monotonic() + MOVING_SECONDS
         with self._blamed():
             self._moving = self._mover.advance()
-            while self._moving and time.monotonic() < deadline and self.may_write() and not self.worker.stopping:
+            while (
+                self._moving
+                and self._pipeline.clock.monotonic() < deadline
+                and self.may_write()
+                and not self.worker.stopping
+            ):
                 self._moving = self._mover.advance()
         if self._mover.freed:
             due.keys = list(dict.fromkeys([*due.keys, *self._mover.freed]))
@@ -220,7 +224,7 @@ class Member(Delivery):
             return self.plan(keys, rows, force=force)
         with self._pipeline.lock if self.plans_at_once else nullcontext():
             items = self.plan(keys, rows, force=force)
-            self._pipeline.in_flight[self.route.link_prefix] = [*planned, *items]
+            self._pipeline.in_flight.items[self.route.link_prefix] = [*planned, *items]
         return items
 
     def known_rows(self, keys: Sequence[str]) -> list[Write]:

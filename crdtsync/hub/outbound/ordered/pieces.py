@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from crdtsync.hub.outbound.ordered.member import Due, Member
 from crdtsync.hub.outbound.weights import fitting, weight
-from crdtsync.hub.state import Rows
+from crdtsync.hub.store.state import Rows
 
 BYTES_MAX = 64 << 20  # of the records in one transaction
 

@@ -7,10 +7,10 @@ so that they take about a tenth of the writer's time.  Refusals are slow, so bat
 from __future__ import annotations
 
 import itertools
-import time
 from collections.abc import Iterator, Sequence
 
 from crdtsync.hub.outbound.ordered.member import Member
+from crdtsync.support.clock import Clock
 
 KEYS_MIN = 50  # of each flow in a batch
 KEYS_MAX = 800
@@ -21,7 +21,8 @@ PAUSE_MAX = 10.0  # otherwise it doubles up to this, since an application may ad
 
 
 class Retries:
-    def __init__(self) -> None:
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self._sweeps: dict[Member, Iterator[str]] = {}
         self._rested_at = self._swept_at = 0.0
         self._pause, self._size = PAUSE_MIN, KEYS_MIN
@@ -32,7 +33,7 @@ class Retries:
 
     def take(self, members: Sequence[Member]) -> dict[Member, list[str]]:
         """The keys to try now.  Call `tried` afterwards, if there are any."""
-        now = time.monotonic()
+        now = self._clock.monotonic()
         if now < self._rested_at:
             return {}
         self._sweeps = {member: keys for member, keys in self._sweeps.items() if member in members}
@@ -53,8 +54,8 @@ class Retries:
         if has_cured:
             self.notice_write()
         self._size = min(2 * self._size, KEYS_MAX) if has_cured else self._size_min
-        self._rested_at = time.monotonic() + (0 if has_cured else min(REST_FACTOR * seconds, REST_MAX))
+        self._rested_at = self._clock.monotonic() + (0 if has_cured else min(REST_FACTOR * seconds, REST_MAX))
 
     @property
     def is_busy(self) -> bool:
-        return bool(self._sweeps) and time.monotonic() >= self._rested_at
+        return bool(self._sweeps) and self._clock.monotonic() >= self._rested_at

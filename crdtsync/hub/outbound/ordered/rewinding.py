@@ -10,14 +10,14 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub import compiled, state
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import is_before_recovery
 from crdtsync.hub.links.edit import UNKNOWN
 from crdtsync.hub.logs.change_log import Change, ChangedRecord
 from crdtsync.hub.outbound.ordered.window import Share, unread_pages
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.records.merged import VERSION_STEP, Merged
 from crdtsync.hub.records.stored import read_published, read_version
+from crdtsync.hub.store import compiled, state
 
 Rows = list[bytes | None]
 

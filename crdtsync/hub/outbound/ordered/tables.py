@@ -6,10 +6,10 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub.catalogue import TableDefinition
 from crdtsync.hub.config.ids import column_of, path_of
 from crdtsync.hub.connector import Connector, Write
-from crdtsync.hub.pages import Item
+from crdtsync.hub.core.pages import Item
+from crdtsync.hub.kit.catalogue import TableDefinition
 from crdtsync.hub.spec import Flow, HubConfig
 
 

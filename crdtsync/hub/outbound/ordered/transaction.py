@@ -9,13 +9,13 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass, field
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable
+from crdtsync.hub.core.pages import Invalid, Item
 from crdtsync.hub.outbound.one_way import RowSource
 from crdtsync.hub.outbound.ordered import detours
 from crdtsync.hub.outbound.ordered.cascades import Cascades
@@ -24,7 +24,6 @@ from crdtsync.hub.outbound.ordered.member import Member
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.tables import Tables
 from crdtsync.hub.outbound.ordered.window import RECORDS_MAX
-from crdtsync.hub.pages import Invalid, Item
 
 REPEATS_MAX = 8
 RESTARTS_MAX = 4  # then it takes no detours
@@ -74,6 +73,7 @@ class Transaction:
         self._tables, self._cascades, self._documents = tables, Cascades(tables, system), documents
         by_flow = {part.member.flow.name: part for part in parts}
         self.parts = {flow: by_flow[flow] for flow in tables.order if flow in by_flow}
+        self._clock = system[0].worker.clock
         self._written = 0  # items
 
     @property
@@ -106,8 +106,8 @@ class Transaction:
     def _add_parents(self, children: Items, is_wanted: Callable[[Member], bool] = lambda _: True) -> Items:
         """Plan the rows that these refer to, and theirs in turn.  Returns the new items."""
         added: dict[str, list[Item]] = defaultdict(list)
-        room, deadline = RECORDS_MAX, time.monotonic() + PARENTS_SECONDS
-        while any(children.values()) and room > 0 and time.monotonic() < deadline:
+        room, deadline = RECORDS_MAX, self._clock.monotonic() + PARENTS_SECONDS
+        while any(children.values()) and room > 0 and self._clock.monotonic() < deadline:
             parents = {}
             for flow, keys in self._parent_keys(children, is_wanted).items():
                 part = self.parts[flow]
@@ -298,7 +298,7 @@ class Transaction:
             batch = []
             for item in in_the_way if attempt else items:
                 columns = detours.without_cyclic_references(item, flow, self._tables)
-                columns |= detours.without_unique_values(item, table, unique_keys, attempt)
+                columns |= detours.without_unique_values(item, table, unique_keys, attempt, self._clock.random)
                 if columns and item.write.key not in part.detoured:
                     batch.append(detours.detour(item, columns))
             part.send_detours(batch)

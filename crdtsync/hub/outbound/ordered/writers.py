@@ -7,14 +7,13 @@ rest.  If only one flow keeps failing, it is set *apart*: its own thread tries o
 
 from __future__ import annotations
 
-import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
 
 from crdtsync import errors
-from crdtsync.hub import state
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs.change_log import ends_prefix
 from crdtsync.hub.outbound.delivery import Interrupted
@@ -23,9 +22,9 @@ from crdtsync.hub.outbound.ordered.member import FlowUnavailable, Member
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.layout import joint_flows
 from crdtsync.hub.partitions.seat import Seat
-from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.worker import WAKE, Worker
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.worker import WAKE, Worker
 
 FAILURES_MAX = 3  # of one flow in a row; fewer may be a deadlock or a lost connection
 SLOW_SECONDS = 5.0  # a failure that took so long, as on a locked table, sets the flow apart at once
@@ -108,8 +107,8 @@ def _follow(
                 elif group.is_told_of_commits:
                     group.committed.wait(WAKE)
                 else:
-                    deadline = time.monotonic() + WAKE
-                    while (change := watcher.next(timeout=max(deadline - time.monotonic(), 0))) is not None:
+                    deadline = pipeline.clock.monotonic() + WAKE
+                    while (change := watcher.next(timeout=max(deadline - pipeline.clock.monotonic(), 0))) is not None:
                         if change.key.removeprefix(state.SEGMENTS).partition("/")[0] in entities:
                             break
     finally:
@@ -144,7 +143,7 @@ class _SharedWriter:
         return lambda: None if member.is_apart else self.worker
 
     def _candidates(self) -> list[Member]:
-        self._turn_began = time.monotonic()
+        self._turn_began = self._pipeline.clock.monotonic()
         return [member for member in self._members.values() if not member.is_apart]
 
     def _run(self, worker: Worker) -> None:
@@ -165,7 +164,10 @@ class _SharedWriter:
         member = self._members[error.flow]
         self._blamed[error.flow] = self._blamed[error.flow] + 1 if member.worker.failures else 1
         delay = member.worker.failed(error)
-        if self._blamed[error.flow] < FAILURES_MAX and time.monotonic() < self._turn_began + SLOW_SECONDS:
+        if (
+            self._blamed[error.flow] < FAILURES_MAX
+            and self._pipeline.clock.monotonic() < self._turn_began + SLOW_SECONDS
+        ):
             return min(delay, BLAMED_PAUSE_MAX)
         del self._blamed[error.flow]
         member.is_apart = member.was_left_out = True

@@ -5,8 +5,8 @@ from contextlib import ExitStack, closing
 
 from crdtsync.hub import Write, parse
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.connector_faults import check_page
 from crdtsync.hub.connectors.mysql import horizon
+from crdtsync.hub.kit.connector_faults import check_page
 from tests.hub.contract import SECONDS
 from tests.hub.servers.mysql import execute
 

@@ -6,8 +6,8 @@ from contextlib import suppress
 import pymysql
 import pytest
 
-from crdtsync.hub import state
 from crdtsync.hub.connectors.mysql import cascades
+from crdtsync.hub.store import state
 from tests.hub.connectors.mysql.support import flow, hub_file, scan
 from tests.hub.contract import SECONDS
 from tests.system.integration.waiting import until

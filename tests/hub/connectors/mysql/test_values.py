@@ -8,7 +8,7 @@ from uuid import UUID
 import pytest
 
 from crdtsync.hub import Write
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.kit.json_null import JSON_NULL
 from tests.hub.connectors.mysql.support import flow, put, scan
 
 DOCUMENT = {"a": [1, -70_000, 2**63, -(2**40), 0.1, 1e20, True, None, "é\U0001f6d2"], "": {}, "long": "x" * 300}

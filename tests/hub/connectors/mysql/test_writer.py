@@ -6,7 +6,7 @@ from datetime import datetime
 import pytest
 
 from crdtsync.hub import Unavailable, Write
-from crdtsync.hub.catalogue import Column, ForeignKey, TableDefinition
+from crdtsync.hub.kit.catalogue import Column, ForeignKey, TableDefinition
 from tests.hub.connectors.mysql.support import ITEMS, deletion, flow, put, scan
 
 

@@ -4,8 +4,8 @@ import time
 
 import pytest
 
-from crdtsync.hub import codec
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.store import codec
 from tests.hub.connectors.test_postgres import AS_HISTORY, HISTORY, LONG_TEXT, put
 
 pytest.importorskip("psycopg2")

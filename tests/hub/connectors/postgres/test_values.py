@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.json_null import JSON_NULL
+from crdtsync.hub.kit.json_null import JSON_NULL
 from tests.hub.connectors.test_postgres import LONG_TEXT, PRODUCTS, Database, hub_file, put
 from tests.hub.contract import SECONDS
 from tests.hub.servers.postgres import execute

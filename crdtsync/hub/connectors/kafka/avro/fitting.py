@@ -13,9 +13,9 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connectors.kafka.avro import logical
 from crdtsync.hub.connectors.kafka.avro.schemas import Node, Schema
+from crdtsync.hub.kit import jsontext
 
 BITS = {"int": 32, "long": 64}
 # In a union, a value takes the branch of its own type before one that it can be converted to.

@@ -11,11 +11,11 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub import jsontext
 from crdtsync.hub.connectors.kafka.avro import HEADER, schema_id
 from crdtsync.hub.connectors.kafka.avro.schemas import Schema
 from crdtsync.hub.connectors.kafka.client import ClientSettings
 from crdtsync.hub.connectors.kafka.registry import Registry
+from crdtsync.hub.kit import jsontext
 
 SCHEMAS_MAX = 1000  # in the cache
 

@@ -24,8 +24,8 @@ from crdtsync.hub.connectors.shopify.products.writer import ProductWriter
 from crdtsync.hub.connectors.shopify.queries import VariantQueries
 from crdtsync.hub.connectors.shopify.records import WRITABLE, VariantShape, gid, levels_of
 from crdtsync.hub.connectors.shopify.usage import METAFIELD_ROOTS, path_of, written_paths
+from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.whole_rows import WholeRow
 
 SKUS = Lookup("Product", "id", (Nested("Product", "variants", "id sku", 100),))
 BY_HANDLE = "query($handle: String) { productByIdentifier(identifier: {handle: $handle}) { id title } }"

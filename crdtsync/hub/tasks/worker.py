@@ -1,25 +1,25 @@
-"""A thread that repeats one job, with exponential backoff and a circuit breaker when the job fails."""
+"""A task that repeats one job, with exponential backoff and a circuit breaker when the job fails."""
 
 from __future__ import annotations
 
 import logging
-import random
 import threading
-import time
 import traceback
 from collections.abc import Callable
+from random import Random
 from typing import Any
 
 from crdtsync import errors
 from crdtsync.hub.connector import Connector, Unavailable
-from crdtsync.hub.connector_faults import ConnectorBug, describe
+from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.guard import Guard
 from crdtsync.hub.ids.translator import connect
-from crdtsync.hub.pipeline import Pipeline
+from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
+from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.state import KEY_BYTES_MAX, State, merged_prefix
-from crdtsync.hub.terms import current_term
+from crdtsync.hub.store.state import KEY_BYTES_MAX, State, merged_prefix
+from crdtsync.hub.tasks.steps import Steps, Task
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -27,7 +27,7 @@ WAKE = 0.2  # s between looks at whether to stop or pause
 DEFAULTS = Flow("", "", "in")
 
 
-def backoff(flow: Flow, failures: int) -> float:
+def backoff(flow: Flow, failures: int, random: Random) -> float:
     """Seconds to wait after so many failures in a row, with jitter."""
     return min(flow.backoff * 2.0 ** min(failures - 1, 40), flow.backoff_max) * random.uniform(0.5, 1)
 
@@ -48,8 +48,11 @@ def has_record(store: State, entity: str, key: str) -> bool:
     return read_merged(row).exists
 
 
-class Worker:
-    """`job` is called again and again.  It returns when it has nothing more to do for now, and soon after `stop`.
+Job = Callable[["Worker"], Steps[None] | None]  # only the jobs of partitions return None; see `Worker.sleep`
+
+
+class Worker(Task):
+    """`job` is run again and again.  It returns when it has nothing more to do for now, and soon after `stop`.
 
     States: `running`, `paused`, `waiting`, `retrying`, `open` (the circuit breaker), `fallback` (to scheduled batches).
     """
@@ -58,11 +61,13 @@ class Worker:
         self,
         pipeline: Pipeline,
         name: str,
-        job: Callable[[Worker], None],
+        job: Job,
         system: str = "",
         flows: list[Flow] | None = None,
+        lane: str = "",
     ) -> None:
-        self.pipeline, self.name, self.system, self.flows = pipeline, name, system, flows or []
+        super().__init__(name, self._run(), pipeline.clock, lane)
+        self.pipeline, self.system, self.flows = pipeline, system, flows or []
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
         self.details: dict[str, Any] = {}  # what its job adds to its status
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
@@ -73,11 +78,10 @@ class Worker:
         self.has_record: Callable[[Flow, str], bool] = self._has_record  # for its connector
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
-        self._thread = threading.Thread(target=self._run, name=f"hub {name}", daemon=True)
 
     @property
     def connector(self) -> Connector:
-        """This thread's instance, which is replaced after a failure.
+        """This worker's instance, which is replaced after a failure.
 
         Raises Unavailable if the system cannot be shown to be the one that the hub knows.
         """
@@ -114,36 +118,31 @@ class Worker:
 
     @property
     def stopping(self) -> bool:
-        return self._stopping.is_set() or (self.term is not None and self.term.is_over)
+        return self._is_stopped or (self.term is not None and self.term.is_over)
 
     @property
     def paused(self) -> bool:
         return any(map(self.pipeline.paused, self.flows))
 
-    def start(self) -> None:
-        self._thread.start()
-
     def stop(self) -> None:
         self._stopping.set()
-
-    def join(self, timeout: float) -> bool:
-        """Whether it has ended."""
-        self._thread.join(max(timeout, 0))
-        return not self._thread.is_alive()
+        super().stop()
 
     def sleep(self, seconds: float) -> None:
+        """Block the lane.  It is for the jobs of partitions, which wait for other threads and processes anyway."""
         self._stopping.wait(seconds)
 
-    def yield_to_critical(self) -> None:
-        """Backpressure: wait a bounded time for critical flows to work off their backlog."""
-        deadline = time.monotonic() + 1
-        while self.pipeline.behind and not self.stopping and time.monotonic() < deadline:
-            self.sleep(0.001)
+    def yield_to_critical(self) -> Steps[None]:
+        return self.pipeline.backpressure.give_way(self)
+
+    def block(self, steps: Steps[None]) -> None:
+        for wait in steps:
+            self.sleep(min(wait.seconds, 0.005) if isinstance(wait, tuple) else wait)
 
     def succeeded(self) -> None:
         if self.failures:
             log.info("%s works again", self.name)
-        self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, time.time()
+        self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, self.clock.time()
 
     def status(self) -> dict[str, Any]:
         status = {"state": self.state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
@@ -157,30 +156,31 @@ class Worker:
         except Exception as error:
             log.debug("%s: closing failed: %s", self.name, type(error).__name__)
 
-    def _run(self) -> None:
+    def _run(self) -> Steps[None]:
         current_term.set(self.term)
         while not self.stopping:
             try:
                 if self.paused:
                     self.state = "paused"
                     self.disconnect()
-                    self.sleep(WAKE)
+                    yield WAKE
                 elif self._is_in_doubt:
                     self.state = "waiting"
                     self.disconnect()
-                    self.sleep(WAKE)
+                    yield WAKE
                 elif self.is_held():
                     self.state = "waiting"
-                    self.sleep(WAKE / 4)
+                    yield WAKE / 4
                 else:
                     self.state = self.state if self.failures else "running"
-                    self._job(self)
+                    yield from self._job(self) or ()
+                    yield 0
             except errors.Closed:
                 break
             except Exception as error:
                 self.disconnect()
                 if not self.stopping:
-                    self.sleep(self.failed(error))
+                    yield self.failed(error)
         self.disconnect()
 
     def message_for(self, error: Exception) -> str:
@@ -203,7 +203,7 @@ class Worker:
         self.failures += 1
         for each in self.flows:
             self.pipeline.stats.count(each.name, "out" if self.name.startswith("out/") else "in", "failed")
-        state, delay = "retrying", backoff(flow, self.failures)
+        state, delay = "retrying", backoff(flow, self.failures, self.clock.random)
         if self.failures >= flow.breaker_failures:
             state, delay = ("fallback", flow.every) if flow.fallback else ("open", flow.breaker_pause)
         delay = max(delay, error.retry_after if isinstance(error, Unavailable) else 0)

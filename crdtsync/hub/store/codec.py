@@ -16,8 +16,8 @@ from uuid import UUID
 import msgpack
 import msgspec
 
-from crdtsync.hub import compiled
-from crdtsync.hub.json_null import JSON_NULL, JsonNull
+from crdtsync.hub.kit.json_null import JSON_NULL, JsonNull
+from crdtsync.hub.store import compiled
 
 T = TypeVar("T")
 

@@ -7,10 +7,10 @@ frozen and has woken up.  A term ends by itself unless it is extended in time, a
 from __future__ import annotations
 
 import math
-import time
 from contextvars import ContextVar
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 
 class TermOver(Unavailable):
@@ -19,19 +19,26 @@ class TermOver(Unavailable):
 
 class Term:
     def __init__(
-        self, name: str, token: int, *, is_leased: bool = False, is_lone: bool = False, until: float = math.inf
+        self,
+        name: str,
+        token: int,
+        *,
+        is_leased: bool = False,
+        is_lone: bool = False,
+        until: float = math.inf,
+        clock: Clock = SYSTEM_CLOCK,
     ) -> None:
-        """`name` is the same for all terms of one role of one hub.  `until` is a time of `time.monotonic`.
+        """`name` is the same for all terms of one role of one hub.  `until` is a time of `clock.monotonic`.
 
         `is_lone`: the hub knew of no other when the term began.  It has taken over from none, so it ends no session.
         """
         self.name, self.token, self.is_leased, self.is_lone, self.until = name, token, is_leased, is_lone, until
         self.fenced_systems: set[str] = set()  # for connectors that end the sessions of earlier terms only once
-        self._has_ended = False
+        self._clock, self._has_ended = clock, False
 
     @property
     def is_over(self) -> bool:
-        if time.monotonic() >= self.until:
+        if self._clock.monotonic() >= self.until:
             self._has_ended = True
         return self._has_ended
 
@@ -57,6 +64,6 @@ def require_current_term() -> None:
         term.require()
 
 
-def token_after(*earlier: int) -> int:
+def token_after(*earlier: int, clock: Clock = SYSTEM_CLOCK) -> int:
     """A token above these.  The clock, in microseconds, keeps the order if all record of earlier tokens is lost."""
-    return max(time.time_ns() // 1000, max(earlier, default=0) + 1)
+    return max(int(clock.time() * 1e6), max(earlier, default=0) + 1)

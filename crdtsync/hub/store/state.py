@@ -7,8 +7,6 @@ both bound to one bucket.  Queues and logs are in a bucket of their own, so that
 from __future__ import annotations
 
 import itertools
-import os
-import time
 from collections.abc import Iterable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast
@@ -17,7 +15,8 @@ import xxhash
 from msgspec import Struct
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, ConfigError
-from crdtsync.hub import codec
+from crdtsync.hub.store import codec
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 if TYPE_CHECKING:
     from crdtsync import Bucket, Client, Node
@@ -85,8 +84,6 @@ VERIFIED = "verified/"  # + flow: the report of its last verification
 METRICS = "metrics/"
 TRACED = "traced/"  # + digest of flow and key: the version up to which the record's sampled edits are delivered
 
-_counter = itertools.count()
-
 
 class LinkInfo(Struct, array_like=True):
     """What is known of a link even after its flow was removed."""
@@ -132,16 +129,11 @@ def short_digest(text: str) -> str:
     return xxhash.xxh3_64_hexdigest(text.encode())
 
 
-def unique_id() -> str:
-    """Unique across nodes, and ascending on each as long as its clock is."""
-    return f"{time.time_ns() // 1000:013x}{next(_counter) % 0x10000:04x}{os.urandom(4).hex()}"
-
-
 class Rows:
     """Packed values in the registers of one bucket, on a node or through a client."""
 
-    def __init__(self, bucket: Bucket) -> None:
-        self.bucket = bucket
+    def __init__(self, bucket: Bucket, clock: Clock = SYSTEM_CLOCK) -> None:
+        self.bucket, self.clock = bucket, clock
 
     def get(self, key: str, default: Any = None) -> Any:
         packed = self.bucket.lwwregister(key).value
@@ -184,11 +176,12 @@ class State:
 
     def __init__(self, node: Node | Client, bucket: str = "default") -> None:
         self.node = cast("Node", node)  # a Client has the same calls, as far as operators' tools use them
+        self.clock: Clock = getattr(node, "time_source", SYSTEM_CLOCK)
         self.name = bucket
         self.log_name = log_bucket(bucket)
         self.bucket = self.node.bucket(bucket)
-        self.rows = Rows(self.bucket)
-        self.logs = Rows(self.node.bucket(self.log_name))
+        self.rows = Rows(self.bucket, self.clock)
+        self.logs = Rows(self.node.bucket(self.log_name), self.clock)
 
     @property
     def writer(self) -> str:

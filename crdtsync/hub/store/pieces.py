@@ -8,16 +8,15 @@ reference has the pieces, and an interrupted write leaves a head by which `upkee
 from __future__ import annotations
 
 import hashlib
-import os
 import re
-import time
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec import Struct
 
-from crdtsync.hub import codec, pii, state
-from crdtsync.hub.state import Rows
+from crdtsync.hub.store import codec, pii, state
+from crdtsync.hub.store.state import Rows
+from crdtsync.support.clock import Clock
 
 if TYPE_CHECKING:
     from crdtsync import Bucket
@@ -47,9 +46,9 @@ class Reference(NamedTuple):
         return cls(hashlib.sha256(packed).hexdigest()[:ID_DIGITS], len(packed))
 
     @classmethod
-    def unique(cls, packed: bytes) -> Reference:
+    def unique(cls, packed: bytes, clock: Clock) -> Reference:
         """For a value with a single user, who may remove it."""
-        return cls(os.urandom(ID_DIGITS // 2).hex(), len(packed))
+        return cls(clock.random.randbytes(ID_DIGITS // 2).hex(), len(packed))
 
     @classmethod
     def parse(cls, value: Any) -> Reference | None:
@@ -88,11 +87,13 @@ class Pieces:
     """The large values of one bucket."""
 
     def __init__(self, rows: Rows, node: str = "") -> None:
-        self._rows, self._node = rows, node
+        self._rows, self._node, self.clock = rows, node, rows.clock
 
     def write(self, reference: Reference, packed: bytes, record: str = "") -> None:
         """It writes pieces that are there already too, because another node may be removing them."""
-        self._rows.put(state.HEADS + reference.id, Head(reference.size, time.time(), self._node, state.digest(record)))
+        self._rows.put(
+            state.HEADS + reference.id, Head(reference.size, self.clock.time(), self._node, state.digest(record))
+        )
         for number, key in enumerate(reference.piece_keys()):
             self._rows.bucket.lwwregister(key).set(packed[number * PIECE_BYTES : (number + 1) * PIECE_BYTES])
 

@@ -11,7 +11,7 @@ from typing import Any
 import jmespath
 import msgspec
 
-from crdtsync.hub.json_null import as_none
+from crdtsync.hub.kit.json_null import as_none
 
 MISSING: Any = object()  # a field that was not sent
 FUNCTION = re.compile(r"[\w.]+:\w+")

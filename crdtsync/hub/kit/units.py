@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from crdtsync.durations import EXPECTED, parse_duration
+from crdtsync.settings.durations import EXPECTED, parse_duration
 
 
 class Seconds(float):

@@ -11,8 +11,8 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import Any, ClassVar, SupportsIndex
 
-from crdtsync.hub import codec, compiled
 from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.store import codec, compiled
 
 WRITE_FIELDS = ("key_data", "data", "changed", "known", "id", "correlation")  # those that a packed write lacks
 

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from crdtsync.hub.spelling import plain_form
+from crdtsync.hub.kit.spelling import plain_form
 
 TIME_STAMP = "-[0-9][0-9][ Tt]+[0-9][0-9]:"
 # Anything but printable ASCII, an escape, a time stamp, or what may be a whole number with a decimal point.  Python,

@@ -1,0 +1,167 @@
+"""The state that all of a hub's threads share, and the one way in which they change records.
+
+An edit passes through these stages, a page at a time.  `pages.py` has what they hand to each other.
+
+| stage         | folder     | takes                 | gives                                           |
+|---------------|------------|-----------------------|-------------------------------------------------|
+| 1. read       | `inbound`  | a connector's events  | arrivals                                        |
+| 2. map        | `mapping`  | arrivals              | readings: keys and typed fields                 |
+| 3. find edits | `edits`    | readings              | findings, and edits in the records' links       |
+| 4. merge      | `merge`    | records with edits    | merged records, and their changes               |
+| 5. commit     | `commit`   | the unit of work      | rows, maps and the change log, in the store     |
+| 6. plan       | `outbound` | the keys that are due | items                                           |
+| 7. write      | `outbound` | items                 | a connector's results                           |
+| 8. confirm    | `outbound` | items and results     | links and dead letters, which are committed too |
+
+`inbound/intake.py` runs the first five, and `outbound/delivery.py` the last three, each in threads of their own.
+Between them is the store: `outbound/backlog.py` finds there which records a flow has to deliver.
+
+Every record can take this way, and one that a shop has always does.  For the ordinary changes of a settled record, as
+between two databases, stages 3 and 4 and the two-way planning have compiled shortcuts; see `records/`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+
+from crdtsync.hub.commit.batches import Committer
+from crdtsync.hub.commit.forks import Forks
+from crdtsync.hub.config import shops
+from crdtsync.hub.config.routes import Route, compile_routes
+from crdtsync.hub.core.layouts import Layouts
+from crdtsync.hub.core.lock import FairLock
+from crdtsync.hub.core.signals import Backpressure, Progress, WritesInFlight
+from crdtsync.hub.edits.slow_reads import SlowReads
+from crdtsync.hub.identity.witnesses import Witnesses
+from crdtsync.hub.kit.terms import require_current_term
+from crdtsync.hub.logs import cursors
+from crdtsync.hub.logs.boundaries import Boundaries
+from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.logs.copies import Copies, Head
+from crdtsync.hub.logs.event_log import EventLog
+from crdtsync.hub.logs.stats import Stats
+from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.merge.conflicts import Conflicts
+from crdtsync.hub.merge.merger import Merger
+from crdtsync.hub.merge.shipment_lines import ShipmentLines
+from crdtsync.hub.records.record import Record
+from crdtsync.hub.records.work import Work, merged_links
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tracing.context import HISTORY_MAX
+
+if TYPE_CHECKING:
+    from crdtsync import Node
+    from crdtsync.hub.tracing.inbound import InboundSpans
+
+
+class Pipeline:
+    """It has no threads and no connections, so a test can drive it step by step."""
+
+    def __init__(self, node: Node, config: HubConfig, spans: InboundSpans | None = None) -> None:
+        self.config, self.state, self.stats = config, State(node, config.hub.bucket), Stats()
+        self.clock = self.state.clock
+        self.spans = spans  # None unless tracing is on
+        self.state.check_held()
+        self.cipher = Cipher.of(config)
+        self.routes = compile_routes(config, self.cipher, self.state)
+        self.event_log = EventLog(self.state, config.hub.retention.event_ids)
+        self.change_log = ChangeLog(self.state)
+        self.boundaries = Boundaries(self.state, config.flows)
+        self.copies = Copies(self.state)
+        self.committer = Committer(self.state, self.change_log, self.boundaries, self.copies)
+        self.conflicts = Conflicts(self.state, self.stats)
+        self.lock = FairLock()
+        by_entity: dict[str, list[Route]] = {entity: [] for entity in config.entities}
+        for route in self.routes.values():
+            by_entity[route.flow.entity].append(route)
+        self._shipment_lines = ShipmentLines(config)
+        self.layouts = Layouts(self.state, config, by_entity, self._shipment_lines.entities, self.lock)
+        self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
+        self._forks = Forks(self.state, self.copies, self.mergers)
+        self.slow_reads, self.witnesses = SlowReads(), Witnesses(self.clock)
+        self.in_flight, self.progress, self.backpressure = WritesInFlight(), Progress(), Backpressure()
+
+    def _merger_of(self, entity: str, routes: list[Route]) -> Merger:
+        links, systems = merged_links(self.layouts.links[entity]), list(self.config.systems)
+        readers = [route for route in routes if route.flow.inbound and not (route.flow.movements or route.flow.dry_run)]
+        # What was typed into a checkout must not replace what an account or a database has.
+        readers.sort(key=lambda route: (shops.reads_buyers(route.flow), systems.index(route.flow.system)))
+        return Merger(Fields(self.config.entities[entity], self.cipher, self.state), readers, links, self.conflicts)
+
+    @property
+    def merging(self) -> bool:
+        return self.layouts.standing.merging
+
+    @contextmanager
+    def work(self) -> Iterator[Work]:
+        """A unit of work.  At its end, the records that it touched go through the merge and commit stages.
+
+        Raises Unavailable, and commits nothing more, if another node's rows for its records arrive meanwhile.
+        """
+        with self.lock:
+            heads = self.copies.other_heads() if self.layouts.has_copies else None
+            if heads is not None:
+                self._forks.join(heads, partial(self._unit, heads))
+            with self._unit(heads) as work:
+                yield work
+
+    @contextmanager
+    def _unit(self, heads: dict[str, Head] | None) -> Iterator[Work]:
+        """`heads` are the other nodes' from before it has read anything, if rows are copied."""
+        work = Work(self.state, self.layouts, self.committer.is_untouched, partial(self._finish, heads))
+        yield work
+        self._finish(heads, work)
+
+    def _finish(self, heads: dict[str, Head] | None, work: Work) -> None:
+        require_current_term()
+        self.committer.post_movements(work)
+        for records in work.entities.values():
+            for record in list(records.expanded.values()):
+                if record.to_merge:
+                    self._merge(work, record)
+        self._shipment_lines.note(work)
+        if heads is not None and work.entities:
+            self._forks.check_unaffected(work, heads)
+        self.committer.commit(work, owns_records=self.merging or self.layouts.standing.alone)
+        self.in_flight.follow_renames(work.moved_links)
+
+    def _merge(self, work: Work, record: Record) -> None:
+        if not self.merging:
+            self._leave_unmerged(record)
+        elif self.spans:
+            self.spans.merge(self.mergers[record.entity], work, record)
+        else:
+            self.mergers[record.entity].merge(work, record)
+
+    def _leave_unmerged(self, record: Record) -> None:
+        """Mark the record's edits for the node that merges."""
+        for prefix in record.dirty:
+            link = record.links[prefix]
+            waiting = link.traces if self.spans and link.unmerged not in record.merged.inputs.values() else []
+            link.unmerged, link.traces = self.clock.unique_id(), [*waiting, *record.cause.traces][-HISTORY_MAX:]
+
+    def cipher_for(self, system: str) -> Cipher | None:
+        """The cipher for a system's raw events, if they can hold personal data.
+
+        That is so for every system that touches an entity with personal fields, whichever fields it maps.
+        """
+        file = self.config.file or self.config  # another partition may have that entity
+        entities = (file.entities[flow.entity] for flow in file.flows_of(system))
+        return self.cipher if any(entity.has_personal_fields for entity in entities) else None
+
+    def paused(self, flow: Flow) -> bool:
+        return self.state.rows.get(state.PAUSED + flow.name) is not None
+
+    def entities_with_row_readers(self) -> set[str]:
+        """Those with a one-way flow that has no cursor in the change log yet."""
+        return {
+            route.flow.entity
+            for name, route in self.routes.items()
+            if route.flow.outbound and not route.two_way and cursors.load(self.state, name, route.fingerprint) is None
+        }

@@ -1,0 +1,26 @@
+"""Lets a task wait for changes in the store without blocking its lane."""
+
+from __future__ import annotations
+
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Signal
+
+REFRESH_SECONDS = 30.0  # after which an idle consumer is read anyway, so that it moves past the changes of other keys
+
+
+class Changes:
+    """Sets a signal when a row under a prefix changes."""
+
+    def __init__(self, store: State, prefix: str, signal: Signal, bucket: str = "") -> None:
+        self._watcher = store.node.watch(prefix, bucket=bucket or store.name, values=False)
+        self._watcher.wake, self._skipped = signal.set, len(prefix)
+
+    def take(self) -> list[str]:
+        """The keys that have changed since the last call, without the prefix."""
+        keys = []
+        while self._watcher.ready and (change := self._watcher.next(timeout=0)) is not None:
+            keys.append(change.key[self._skipped :])
+        return keys
+
+    def close(self) -> None:
+        self._watcher.close()
