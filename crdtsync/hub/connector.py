@@ -25,7 +25,7 @@ it closes the instance, waits, makes a new one and resumes at the last stored po
 a timeout.
 
 Values are None, bool, int, float, str, bytes, Decimal, date, time, datetime, timedelta, UUID, and lists and dicts of
-those.  So are positions and references, which the hub stores and hands back unchanged.  `crdtsync.hub.kit.connector_faults`
+those.  So are positions and references, which the hub stores and hands back unchanged.  `kit/connector_faults.py`
 has the checks of what a connector returns.
 """
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync import errors
 from crdtsync.hub.commit.followers import FlowFollower, MapFollower
@@ -30,13 +31,15 @@ NOT_IN_BULK = frozenset({dict, JsonNull})  # the types that a map does not take 
 # What `commit` raises if the store cannot hold one of the records.
 REFUSED = (errors.InvalidValue, errors.ValueTooLarge, errors.InvalidKey, errors.FieldTypeError, errors.BatchTooLarge)
 
+T = TypeVar("T")
+
 
 class Committer:
     def __init__(self, store: State, change_log: ChangeLog, boundaries: Boundaries, copies: Copies) -> None:
         self._store, self._change_log, self._boundaries, self._copies = store, change_log, boundaries, copies
-        # Their threads add and remove them.
+        # Their tasks add and remove them.
         self.map_followers: dict[str, MapFollower] = {}  # by entity
-        self.flow_followers: dict[str, FlowFollower] = {}  # by flow
+        self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
         self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
         self._noted: dict[int, set[str]] = {}  # see `noting_references`
 
@@ -80,14 +83,14 @@ class Committer:
 
         `owns_records`: this node is the one that writes the records' own rows, and not only those of its links.
         """
-        flows = list(self.flow_followers.values())
-        followers: list[MapFollower | FlowFollower] = [*self.map_followers.values(), *flows]
+        flows = [flow for entity in work.entities for flow in list(self.flow_followers[entity].values())]
+        followers: list[MapFollower | FlowFollower] = [*_of(self.map_followers, work), *flows]
         for flow in flows:
             flow.hand_over(work)
         concerned: set[FlowFollower] = set()
         self._erase_copies(work)
         step = self._boundaries.now() if work.entities else 0
-        merged_for = list(self.link_followers.values()) if owns_records else []
+        merged_for = _of(self.link_followers, work) if owns_records else []
         is_copied = any(records.layout.copies for records in work.entities.values())
         try:
             parts = parts_of(work, owns_records=owns_records)
@@ -160,6 +163,10 @@ class Committer:
                 bucket.lwwregister(key).clear()
             else:
                 bucket.lwwregister(key).set(packed)
+
+
+def _of(followers: dict[str, T], work: Work) -> list[T]:
+    return [follower for entity in work.entities if (follower := followers.get(entity)) is not None]
 
 
 def _batches(parts: Iterable[Part], bytes_max: int) -> Iterator[list[Part]]:

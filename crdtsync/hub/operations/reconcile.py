@@ -256,7 +256,8 @@ class Reconciler:
             # As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
             queues.put_events(
                 self._store, side.flow.system, [queues.pack_event(event) for event in events],
-                self._cipher if personal else None, received=self._store.clock.time(), flow=side.flow.name, baseline=True,
+                self._cipher if personal else None, received=self._store.clock.time(),
+                flow=side.flow.name, baseline=True,
             )  # fmt: skip
         for some in chunks(keys, KEYS_AT_ONCE) if side.writer else ():
             deliver_again(self._store, side.names[1], some)

@@ -140,7 +140,7 @@ class RowReader:
         self._more = False  # the consumer's last batch was full
         self._was_idle = False  # it stood only for ignored batches, with nothing to write
         if route.two_way:
-            pipeline.committer.flow_followers[flow.name] = self._follower
+            pipeline.committer.flow_followers[flow.entity][flow.name] = self._follower
 
     def next(self, timeout: float) -> Due | None:
         if not self._keys and not self._read(timeout):
@@ -180,7 +180,7 @@ class RowReader:
             self._follower.consumer.commit()
 
     def close(self) -> None:
-        self._pipeline.committer.flow_followers.pop(self._flow.name, None)
+        self._pipeline.committer.flow_followers[self._flow.entity].pop(self._flow.name, None)
         self._follower.consumer.close()
 
 

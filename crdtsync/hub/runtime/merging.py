@@ -24,7 +24,7 @@ from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.spec import STORE
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tasks.feeds import REFRESH_SECONDS
+from crdtsync.hub.tasks.feeds import refresh_seconds
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.tasks.worker import WAKE, Worker
 from crdtsync.hub.verification.budget import Budget
@@ -37,7 +37,6 @@ log = logging.getLogger("crdtsync.hub")
 LANE = "merge"
 BATCH_SIZE = 500
 REMERGE_SLICE = 250
-LINKS_LOOK = 1.0  # s after which an idle follower of links notes that it is still current
 LINGER = 0.005  # s between batches
 LINGER_OWN = 0.05  # after a batch of only the hub's own writes, which are cheaper to skip in large batches
 
@@ -96,7 +95,7 @@ def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[No
             while not worker.stopping:
                 changed.clear()
                 rest = _merge_next_writes(pipeline, entity, consumer, worker)
-                yield Wait(changed, REFRESH_SECONDS) if rest is None else rest
+                yield Wait(changed, refresh_seconds(pipeline.config)) if rest is None else rest
         finally:
             del pipeline.committer.map_followers[entity]
 
@@ -169,7 +168,7 @@ def _follow_links(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None
             while not worker.stopping:
                 changed.clear()
                 rest = _merge_next_links(pipeline, entity, consumer, worker)
-                yield Wait(changed, LINKS_LOOK) if rest is None else rest
+                yield Wait(changed, refresh_seconds(pipeline.config)) if rest is None else rest
         finally:
             del pipeline.committer.link_followers[entity]
 

@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Signal
 
-REFRESH_SECONDS = 30.0  # after which an idle consumer is read anyway, so that it moves past the changes of other keys
+REFRESH_MIN, REFRESH_MAX = 0.2, 30.0  # s
+REFRESH_PER_ENTITY = 0.03  # s
+
+
+def refresh_seconds(config: HubConfig) -> float:
+    """How often an idle consumer is read, so that it moves past the changes that it ignores and those of other keys.
+
+    All consumers together are read about as often, however many entities there are.
+    """
+    return min(max(REFRESH_PER_ENTITY * len(config.entities), REFRESH_MIN), REFRESH_MAX)
 
 
 class Changes:

@@ -1,4 +1,4 @@
-"""The scheduler of a real hub: a thread for each lane, which steps the lane's tasks in the order in which they are due."""
+"""The scheduler of a real hub: a thread for each lane, which steps its tasks in the order in which they are due."""
 
 from __future__ import annotations
 

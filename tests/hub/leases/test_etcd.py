@@ -73,9 +73,7 @@ def test_nothing_runs_without_etcd_and_tokens_rise_in_a_new_one(etcd, hub, syste
 
 
 class StoppedWallClock:
-    from time import monotonic
-
-    def time_ns(self):
+    def time(self):
         return 0
 
 
