@@ -1,0 +1,78 @@
+"""What a scenario supplies: systems, a hub file, the applications' writes, the systems' faults, and an oracle.
+
+The runner supplies the nodes and their faults: kills, freezes, partitions, failed commits and the hub's restore.
+
+    draw → __init__ → the hubs start → perform, for each action → heal → wait until no differences are left → check
+
+Meanwhile an operator looks at the open conflicts every few seconds, and asks the scenario for an `answer`.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from dataclasses import dataclass
+from random import Random
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from crdtsync.devtools.hub_sim.plan import Action, Plan
+
+if TYPE_CHECKING:
+    from crdtsync.devtools.hub_sim.world import World
+
+NODE_FAULTS = ("kill", "kill in a call", "restart", "failed store commit", "freeze", "partition", "hub restore")
+
+
+class Violation(AssertionError):
+    """A broken promise.  Its text starts with the name of the check and a colon, which shrinking preserves."""
+
+
+@dataclass
+class Draft:
+    """A scenario's part of a plan.  The runner adds at least two faults of the nodes, so one fault is enough here."""
+
+    hub_file: str  # without `[hub]`, which the runner adds
+    setup: dict[str, Any]
+    actions: list[Action]  # with at least `WRITES_MIN` writes, within about 20 s
+    node_faults: tuple[str, ...] = NODE_FAULTS  # those that the oracle can judge
+    hub_settings: str = ""  # lines for `[hub]`
+
+
+class Scenario(ABC):
+    """One instance serves one run.  An oracle judges by the systems' own records, and uses none of the hub's logic."""
+
+    name: ClassVar[str]
+    patience: ClassVar[float] = 120  # seconds in which the systems have to agree after `heal`
+    calm: ClassVar[float] = 3  # seconds for which they then have to stay so
+
+    @classmethod
+    @abstractmethod
+    def draw(cls, random: Random, nodes: list[str]) -> Draft:
+        """`nodes` are the names of the one to three nodes, for the systems' `nodes` in the hub file."""
+
+    def __init__(self, world: World, plan: Plan) -> None:
+        """A subclass builds and fills its systems here.  No hub runs yet."""
+        self.world, self.plan = world, plan
+
+    @abstractmethod
+    def perform(self, action: Action) -> None:
+        """Carry out one of its actions.  That can happen within a connector's call, so it must not wait."""
+
+    @abstractmethod
+    def heal(self) -> None:
+        """End the faults of its systems."""
+
+    def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
+        """The arguments for `operations.actions.resolve`, such as {"side": "erp"}.  None leaves the conflict open."""
+        return None
+
+    @abstractmethod
+    def differences(self) -> list[str]:
+        """What keeps the systems from their final state.  The run fails if any remain.  It is asked often."""
+
+    @abstractmethod
+    def check(self) -> None:
+        """Judge the whole run once no differences are left.  Raises Violation, as `perform` may too."""
+
+    def close(self) -> None:  # noqa: B027
+        """Remove its systems from any registry.  It is also called after a failure."""
