@@ -10,7 +10,9 @@ from typing import Any
 
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import changes, derived, orders, partitions, stock
+from crdtsync.hub.commerce.orders import checks as orders
+from crdtsync.hub.commerce.stock import checks as stock
+from crdtsync.hub.config import changes, derived, partitions
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class

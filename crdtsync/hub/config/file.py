@@ -16,12 +16,12 @@ from urllib.parse import unquote
 import msgspec
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import stock
+from crdtsync.hub.commerce.orders.readers import settle_element_flows
+from crdtsync.hub.commerce.shops import with_defaults
+from crdtsync.hub.commerce.stock import checks as stock
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.choices import choices_at
-from crdtsync.hub.config.documents import settle_element_flows
 from crdtsync.hub.config.flow_groups import expand_flows
-from crdtsync.hub.config.shops import with_defaults
 from crdtsync.hub.config.toml_lines import key_lines, string_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from crdtsync.hub.config import documents, shops
+from crdtsync.hub.commerce import shops
+from crdtsync.hub.commerce.customers.people import People
+from crdtsync.hub.commerce.orders import readers as documents
+from crdtsync.hub.commerce.orders.elements import ElementMapper
+from crdtsync.hub.commerce.orders.shop_ids import ActionMapper, CustomerMapper, OrderMapper
 from crdtsync.hub.config.ids import match_fields
-from crdtsync.hub.mapping.elements import ElementMapper
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
-from crdtsync.hub.mapping.people import People
-from crdtsync.hub.mapping.shop_ids import ActionMapper, CustomerMapper, OrderMapper
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 import msgspec
 
+from crdtsync.hub.commerce.stock.checks import stock_flows
 from crdtsync.hub.config.mappers import further_shape, keeps_keys, mapper_for
-from crdtsync.hub.config.stock import stock_flows
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_DELETES, Rules

@@ -27,9 +27,10 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
+from crdtsync.hub.commerce import shops
+from crdtsync.hub.commerce.actions.shipment_lines import ShipmentLines
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.commit.forks import Forks
-from crdtsync.hub.config import shops
 from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.core.layouts import Layouts
 from crdtsync.hub.core.lock import FairLock
@@ -46,7 +47,6 @@ from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.merger import Merger
-from crdtsync.hub.merge.shipment_lines import ShipmentLines
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work, merged_links
 from crdtsync.hub.spec import Flow, HubConfig

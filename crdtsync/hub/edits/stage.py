@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 
+from crdtsync.hub.commerce.stock.accounts import Accounts
+from crdtsync.hub.commerce.stock.counts import CountReader
+from crdtsync.hub.commerce.stock.movements import MovementReader
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Finding, Invalid, Reading
-from crdtsync.hub.edits.counts import CountReader
 from crdtsync.hub.edits.filters import Filter
-from crdtsync.hub.edits.movements import MovementReader
 from crdtsync.hub.edits.records import RecordReader
 from crdtsync.hub.mapping.validation import Validator
-from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.ledger_reads import is_counted
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.spec import HubConfig

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.commerce.shops import has_shop_ids, numbering_flows
 from crdtsync.hub.config.ids import IdColumns
-from crdtsync.hub.config.shops import has_shop_ids, numbering_flows
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.records.work import Work

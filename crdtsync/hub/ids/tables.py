@@ -8,9 +8,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
+from crdtsync.hub.commerce.shops import paired_entities
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import IdColumns, id_columns
-from crdtsync.hub.config.shops import paired_entities
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.identity.checks import require_known

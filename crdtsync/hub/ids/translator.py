@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import Any
 
+from crdtsync.hub.commerce.customers.pairing import CustomerTable
+from crdtsync.hub.commerce.customers.people import People
+from crdtsync.hub.commerce.shops import customer_entities
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
-from crdtsync.hub.config.shops import customer_entities
 from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids import origins, restores
-from crdtsync.hub.ids.customers import CustomerTable
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.ids.tables import Tables
@@ -22,7 +23,6 @@ from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
-from crdtsync.hub.mapping.people import People
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State

@@ -7,13 +7,13 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from crdtsync.hub.commerce.customers.pairing import CustomerTable
+from crdtsync.hub.commerce.customers.people import People
 from crdtsync.hub.connector import Connector, Event, Result, Write
 from crdtsync.hub.connectors.sql import KEY_TAKEN
-from crdtsync.hub.ids.customers import CustomerTable
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.pairs import Pair, Pairs
 from crdtsync.hub.ids.tables import Tables
-from crdtsync.hub.mapping.people import People
 from crdtsync.hub.spec import Flow
 
 Batch = dict[int, Write]  # by the place in the whole batch

@@ -9,7 +9,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub.config import shops
+from crdtsync.hub.commerce import shops
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.core.pages import Origin

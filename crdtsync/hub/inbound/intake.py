@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from crdtsync.hub.commerce.orders.stage import DOCUMENTS_AT_ONCE, Documents
+from crdtsync.hub.commerce.stock.accounts import Accounts
+from crdtsync.hub.commerce.stock.posted import REREADS
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import EXTREME, Arrival, Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits.stage import find_edits, follow_levels, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
-from crdtsync.hub.inbound.documents import DOCUMENTS_AT_ONCE, Documents
 from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.gaps import Gaps
 from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
-from crdtsync.hub.records.accounts import Accounts
-from crdtsync.hub.records.posted import REREADS
 
 if TYPE_CHECKING:
     from crdtsync.hub.tracing.inbound import PageSpans

@@ -11,13 +11,13 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from crdtsync.hub.commerce.stock.accounts import Accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival
 from crdtsync.hub.links.edit import EXISTS, NEVER, Edit, Rules
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import cursors, dead_letters
 from crdtsync.hub.logs.change_log import Change, ChangeKind
-from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.departures import Departure, note_departure
 from crdtsync.hub.records.merged import PARKING, Merged, Moved, Winner, is_parking_key, next_version
 from crdtsync.hub.records.places import Places

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import astuple, replace
 
+from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Invalid
@@ -16,7 +17,6 @@ from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.operations.stamps import stamped
-from crdtsync.hub.records.accounts import stored_accounts
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import Creation, Settled

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
+from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
@@ -15,7 +16,6 @@ from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import instant, is_key, shown
-from crdtsync.hub.records.accounts import stored_accounts
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record

@@ -15,13 +15,13 @@ import threading
 from collections import deque
 from typing import NamedTuple
 
+from crdtsync.hub.commerce.stock.accounts import accounts_prefix
 from crdtsync.hub.commit.followers import FlowFollower
 from crdtsync.hub.config.routes import Route, consumer_name
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd, ends_prefix
 from crdtsync.hub.logs.cursors import Cursor, Position
-from crdtsync.hub.records.accounts import accounts_prefix
 from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.state import State

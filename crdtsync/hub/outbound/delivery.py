@@ -11,6 +11,7 @@ from collections import Counter
 from contextlib import closing, nullcontext
 from typing import TYPE_CHECKING, Any
 
+from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
 from crdtsync.hub.core.pages import Item
@@ -26,7 +27,6 @@ from crdtsync.hub.outbound.first_copy import FirstCopy
 from crdtsync.hub.outbound.moves import Mover
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.outbound.unexplained import Judge
 from crdtsync.hub.outbound.weights import fitting
 from crdtsync.hub.outbound.writer import Writer
 from crdtsync.hub.store import state

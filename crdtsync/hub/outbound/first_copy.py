@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from crdtsync.hub.commerce.actions.starts import is_backfilled
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.outbound.actions.starts import is_backfilled
 from crdtsync.hub.outbound.backlog import has_position
 from crdtsync.hub.store import state
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from crdtsync.hub.commerce.stock.levels import Levels, LevelWrites
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.core.pages import Invalid, Item, Plan
@@ -15,7 +16,6 @@ from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import item_for_intent
-from crdtsync.hub.outbound.levels import Levels, LevelWrites
 from crdtsync.hub.outbound.settled import SettledWrites
 from crdtsync.hub.records.generated_keys import guards_creations
 from crdtsync.hub.records.merged import Merged, is_parking_key

@@ -5,13 +5,13 @@ from __future__ import annotations
 import dataclasses
 from typing import Protocol
 
+from crdtsync.hub.commerce.orders.shop_ids import CustomerMapper
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.core.pages import Item
 from crdtsync.hub.gate.gate import Gate
 from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
-from crdtsync.hub.mapping.shop_ids import CustomerMapper
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.worker import Worker, explain

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from crdtsync.hub.links.account import Account
+from crdtsync.hub.commerce.stock.account import Account
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change, PackedChange
 from crdtsync.hub.records import stored

@@ -9,10 +9,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
+from crdtsync.hub.commerce.actions.starts import note_starts
+from crdtsync.hub.commerce.shops import is_action
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.derived import held_systems
-from crdtsync.hub.config.shops import is_action
 from crdtsync.hub.core.layouts import Standing
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.addresses import note_addresses
@@ -24,7 +25,6 @@ from crdtsync.hub.kept.restorer import restorers
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.outbound.actions.delivery import ActionDelivery
-from crdtsync.hub.outbound.actions.starts import note_starts
 from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered.joint import JointWriter

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
+from crdtsync.hub.commerce.stock.posted import Posted
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.logs import cursors, metrics, undo_log
 from crdtsync.hub.operations.reading import chunks, record_keys
-from crdtsync.hub.records.posted import Posted
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.steps import Steps

@@ -1,6 +1,6 @@
 """The waits of a stock account, without a hub."""
 
-from crdtsync.hub.links.account import Account, Difference
+from crdtsync.hub.commerce.stock.account import Account, Difference
 
 
 def test_opposite_differences_of_a_product_that_rests_are_judged_together():

@@ -5,8 +5,8 @@ import time
 import pytest
 
 from crdtsync.hub import Result
+from crdtsync.hub.commerce.stock.account import ESTIMATES_MAX
 from crdtsync.hub.commit.batches import Committer
-from crdtsync.hub.links.account import ESTIMATES_MAX
 from crdtsync.hub.operations import actions, views
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status

@@ -5,6 +5,7 @@ from collections import Counter
 
 import crdtsync.hub
 from crdtsync.hub import Event, Unavailable
+from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
@@ -12,7 +13,6 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.logs import queues
 from crdtsync.hub.operations import actions
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.outbound.unexplained import Judge
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime import reconfiguration, requests
 from crdtsync.hub.store import state

@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from crdtsync.errors import CrdtsyncError
-from crdtsync.hub.config import shops
+from crdtsync.hub.commerce import shops
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.addresses import note_addresses

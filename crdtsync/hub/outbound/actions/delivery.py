@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from itertools import chain
 
+from crdtsync.hub.commerce.actions.planner import ActionPlanner, Unfinished
+from crdtsync.hub.commerce.actions.starts import is_backfilled, scanned_sources
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Item
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues, verifications
-from crdtsync.hub.outbound.actions.planner import ActionPlanner, Unfinished
-from crdtsync.hub.outbound.actions.starts import is_backfilled, scanned_sources
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.delivery import LINGER, Delivery
 from crdtsync.hub.outbound.writer import Writer

@@ -8,11 +8,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
+from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.delivery import LINGER, Interrupted
-from crdtsync.hub.outbound.ordered.documents import WholeDocuments
 from crdtsync.hub.outbound.ordered.finder import Dues, Finder
 from crdtsync.hub.outbound.ordered.member import Due, Member
 from crdtsync.hub.outbound.ordered.pieces import Piece, pieces_of

@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from dataclasses import dataclass, field
 from typing import Any
 
+from crdtsync.hub.commerce.actions.starts import is_backfilled, sources_about
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.core.pages import Invalid, Item
@@ -17,7 +18,6 @@ from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.links.edit import fields_of
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Cursor
-from crdtsync.hub.outbound.actions.starts import is_backfilled, sources_about
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.delivery import MOVING_SECONDS, Delivery
 from crdtsync.hub.outbound.one_way import OneWay, RowSource

@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass, field
 
+from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable
 from crdtsync.hub.core.pages import Invalid, Item
 from crdtsync.hub.outbound.one_way import RowSource
 from crdtsync.hub.outbound.ordered import detours
 from crdtsync.hub.outbound.ordered.cascades import Cascades
-from crdtsync.hub.outbound.ordered.documents import WholeDocuments
 from crdtsync.hub.outbound.ordered.member import Member
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
 from crdtsync.hub.outbound.ordered.tables import Tables

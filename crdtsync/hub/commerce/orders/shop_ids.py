@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from crdtsync.hub.commerce.customers.people import People
+from crdtsync.hub.commerce.orders.elements import ElementMapper
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.mapping.elements import ElementMapper
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Columns, Mapper
-from crdtsync.hub.mapping.people import People
 from crdtsync.hub.spec import Flow
 
 

@@ -9,18 +9,18 @@ from __future__ import annotations
 import logging
 from typing import Any
 
+from crdtsync.hub.commerce.stock.account import Account, Lasting, Outcome, Verdict
+from crdtsync.hub.commerce.stock.accounts import all_accounts, lapsed_conflict
+from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.kit.connector_faults import check_events
-from crdtsync.hub.links.account import Account, Lasting, Outcome, Verdict
 from crdtsync.hub.logs.event_log import Entry
 from crdtsync.hub.mapping.offers import allocate
 from crdtsync.hub.merge import level_conflicts
 from crdtsync.hub.merge.policies import RESOLUTION
-from crdtsync.hub.outbound.levels import LevelWrites
-from crdtsync.hub.records.accounts import all_accounts, lapsed_conflict
 from crdtsync.hub.records.ledger_reads import counted_at, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work

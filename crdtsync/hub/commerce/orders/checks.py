@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from crdtsync.hub.config import documents, shops
+from crdtsync.hub.commerce import shops
+from crdtsync.hub.commerce.orders import readers as documents
+from crdtsync.hub.commerce.shops import ACTIONS, ORDER_ID
 from crdtsync.hub.config.ids import Findings, column_of, field_names, holds_rows, is_local, match_fields
-from crdtsync.hub.config.shops import ACTIONS, ORDER_ID
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow, HubConfig
 

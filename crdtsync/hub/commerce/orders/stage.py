@@ -12,17 +12,18 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from crdtsync.hub.config import documents, shops
+from crdtsync.hub.commerce import shops
+from crdtsync.hub.commerce.customers.recognition import Customers
+from crdtsync.hub.commerce.orders import readers as documents
+from crdtsync.hub.commerce.orders.elements import ElementMapper
+from crdtsync.hub.commerce.orders.shop_ids import CustomerMapper
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.edits.stage import Reader, find_edits
-from crdtsync.hub.inbound.customers import Customers
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import Version
-from crdtsync.hub.mapping.elements import ElementMapper
-from crdtsync.hub.mapping.shop_ids import CustomerMapper
 from crdtsync.hub.mapping.stage import FlowMapping
 from crdtsync.hub.records.lists import Document, Listed, decode_document, digest_of, document_row
 from crdtsync.hub.records.work import Work

@@ -10,12 +10,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from crdtsync.hub.commerce.customers.people import deciding
+from crdtsync.hub.commerce.orders.shop_ids import CustomerMapper, Identity
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival
 from crdtsync.hub.links.edit import TICK
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.mapping.people import deciding
-from crdtsync.hub.mapping.shop_ids import CustomerMapper, Identity
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.work import Work
 

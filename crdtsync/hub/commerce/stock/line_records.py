@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from crdtsync.hub.commerce.stock.documents import Line
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.edits.aliases import keys_with_alias
-from crdtsync.hub.edits.documents import Line
 from crdtsync.hub.links.edit import Time
 from crdtsync.hub.records.departures import key_at
 from crdtsync.hub.records.merged import is_parking_key

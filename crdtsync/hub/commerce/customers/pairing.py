@@ -10,13 +10,13 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
+from crdtsync.hub.commerce.customers.people import People, deciding
 from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids.checks import match_columns
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.pairs import ROWS_AT_ONCE, Pair, Pairs
-from crdtsync.hub.mapping.people import People, deciding
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import HubConfig

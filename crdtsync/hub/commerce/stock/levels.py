@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 
+from crdtsync.hub.commerce.stock.account import Account
+from crdtsync.hub.commerce.stock.accounts import Accounts, ByField, basis_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
-from crdtsync.hub.links.account import Account
 from crdtsync.hub.links.edit import Snapshot
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.records.accounts import Accounts, ByField, basis_of
 from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at_count, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from crdtsync.hub.commerce.actions.line_index import LineIndex
 from crdtsync.hub.logs import queues
 from crdtsync.hub.logs.change_log import Change
-from crdtsync.hub.records.lines import LineIndex
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
 

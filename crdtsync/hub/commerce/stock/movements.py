@@ -15,17 +15,17 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.commerce.stock.accounts import Accounts
+from crdtsync.hub.commerce.stock.documents import Document, DocumentReader, Line, Return
+from crdtsync.hub.commerce.stock.line_locations import LineLocations
+from crdtsync.hub.commerce.stock.line_records import LineRecords, is_deleted
+from crdtsync.hub.commerce.stock.posted import REREADS, Posted, PostedLine
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Reading
-from crdtsync.hub.edits.documents import Document, DocumentReader, Line, Return
-from crdtsync.hub.edits.line_locations import LineLocations
-from crdtsync.hub.edits.line_records import LineRecords, is_deleted
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import Time
-from crdtsync.hub.records.accounts import Accounts
 from crdtsync.hub.records.departures import last_departure, present_key
 from crdtsync.hub.records.ledger_reads import LONG_AGO, counted_at
-from crdtsync.hub.records.posted import REREADS, Posted, PostedLine
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements

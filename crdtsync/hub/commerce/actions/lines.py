@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.hub.config import shops
+from crdtsync.hub.commerce import shops
+from crdtsync.hub.commerce.actions.line_index import LineIndex
+from crdtsync.hub.commerce.orders.shop_ids import shop_id
 from crdtsync.hub.config.ids import path_of
 from crdtsync.hub.core.pages import Invalid, chunks
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.quarantine import letter_prefix
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.logs import queues
-from crdtsync.hub.mapping.shop_ids import shop_id
-from crdtsync.hub.records.lines import LineIndex
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import Flow

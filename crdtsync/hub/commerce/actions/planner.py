@@ -15,16 +15,16 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator, Sequence
 
+from crdtsync.hub.commerce.actions.lines import Lines
+from crdtsync.hub.commerce.actions.starts import start_of
+from crdtsync.hub.commerce.shops import is_shop
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.config.shops import is_shop
 from crdtsync.hub.connector import Write
 from crdtsync.hub.core.pages import Invalid, Item, Plan, chunks
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import EXISTS, NEVER
 from crdtsync.hub.merge.policies import RESOLUTION
-from crdtsync.hub.outbound.actions.lines import Lines
-from crdtsync.hub.outbound.actions.starts import start_of
 from crdtsync.hub.outbound.items import item_for
 from crdtsync.hub.outbound.one_way import IN_DOUBT, OneWay, RowSource
 from crdtsync.hub.records.merged import Merged, Winner

@@ -11,8 +11,8 @@ import math
 from collections.abc import Iterator
 from typing import Any
 
+from crdtsync.hub.commerce.stock.account import SECOND, Account
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.account import SECOND, Account
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work

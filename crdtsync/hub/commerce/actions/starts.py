@@ -6,9 +6,9 @@ from contextlib import closing
 
 from msgspec import Struct
 
+from crdtsync.hub.commerce.shops import is_action, sources_of
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.config.shops import is_action, sources_of
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state

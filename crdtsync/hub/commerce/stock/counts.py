@@ -10,12 +10,12 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
+from crdtsync.hub.commerce.stock.documents import Document, DocumentReader, Line
+from crdtsync.hub.commerce.stock.line_locations import LineLocations
+from crdtsync.hub.commerce.stock.line_records import LineRecords, is_deleted
+from crdtsync.hub.commerce.stock.posted import Posted, PostedLine
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Reading
-from crdtsync.hub.edits.documents import Document, DocumentReader, Line
-from crdtsync.hub.edits.line_locations import LineLocations
-from crdtsync.hub.edits.line_records import LineRecords, is_deleted
-from crdtsync.hub.records.posted import Posted, PostedLine
 from crdtsync.hub.records.work import Post, Work
 from crdtsync.hub.spec import Movements
 from crdtsync.hub.store import state

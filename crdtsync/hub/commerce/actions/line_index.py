@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import unquote
 
-from crdtsync.hub.config import shops
+from crdtsync.hub.commerce import shops
 from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state

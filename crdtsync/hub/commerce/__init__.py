@@ -1,0 +1,1 @@
+"""Orders, shipments, customers and stock levels."""

@@ -1,0 +1,1 @@
+"""Which record a customer is, across shops and databases."""

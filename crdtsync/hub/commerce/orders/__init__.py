@@ -1,0 +1,1 @@
+"""Orders and other documents with lists in them, read as records."""

@@ -1,0 +1,1 @@
+"""The movements that orders post, and the levels that shops are given."""
