@@ -215,9 +215,13 @@ class StandIn:
         self.down = False  # while true, the API answers 503
         self.writes = 0  # through the API
         self._unanswered_writes = 0
+        self.url = self._bind(port)
+
+    def _bind(self, port: int) -> str:
+        """Returns the URL.  The hub's simulator overrides this, and calls `_respond` itself."""
         self._server = _Server(port, self._respond)
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.02,), name="stand-in", daemon=True)
-        self.url = f"http://127.0.0.1:{self._server.server_port}"
+        return f"http://127.0.0.1:{self._server.server_port}"
 
     def __enter__(self) -> Self:
         self._thread.start()

@@ -93,6 +93,9 @@ class Api:
 
     def _authenticate(self, request: Request) -> None:
         """Over plain HTTP, WooCommerce accepts only OAuth 1.0a."""
+        credentials = base64.b64encode(f"{self.key.key}:{self.key.secret}".encode()).decode()
+        if self.url.startswith("https:") and request.headers.get("authorization") == f"Basic {credentials}":
+            return
         query = dict(request.query)
         if not (signature := query.pop("oauth_signature", "")):
             raise ApiError(401, "woocommerce_rest_cannot_view", "Sorry, you cannot list resources.")

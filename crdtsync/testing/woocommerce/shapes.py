@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Mapping
 from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
@@ -91,7 +90,7 @@ class Shapes:
             "categories": [],
             "tags": [],
             "variations": [each.id for each in item.variations.values() if each.status != "trash"],
-            "related_ids": random.sample((1, 2, 3), 3),
+            "related_ids": self._shop.random.sample((1, 2, 3), 3),
         }
         if raw:
             shape |= {"description": item.description, "short_description": item.short_description}

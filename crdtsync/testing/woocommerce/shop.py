@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import random
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -81,10 +82,9 @@ class Shop:
         self.emails: dict[str, Customer] = {}  # in lower case
         self._holders: dict[str, list[Product]] = {}  # by SKU in lower case, with those in the trash
         self.variations_touch_parent = True
+        self.now: Callable[[], int] = lambda: int(time.time())  # the shop's clock
+        self.random = random.Random()  # for what differs between two reads
         self.time_zone: tzinfo = timezone(timedelta(hours=-3))  # not UTC, so that a client which confuses them fails
-
-    def now(self) -> int:
-        return int(time.time())
 
     def touch(self, kind: str, post: Post) -> None:
         """Give a post the present time, without a webhook."""

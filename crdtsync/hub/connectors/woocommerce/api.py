@@ -19,6 +19,7 @@ from crdtsync.hub.connectors.woocommerce import clock_changes
 from crdtsync.hub.connectors.woocommerce.events import Item, modified
 from crdtsync.hub.connectors.woocommerce.settings import Settings
 from crdtsync.hub.kit import jsontext
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 PAGE = 100  # the most items in a page or a batch
 ADVICE = {
@@ -73,8 +74,8 @@ def _advice(url: str, response: Response) -> str:
 
 
 class Api:
-    def __init__(self, settings: Settings, folder: Path) -> None:
-        self.settings = settings
+    def __init__(self, settings: Settings, folder: Path, clock: Clock = SYSTEM_CLOCK) -> None:
+        self.settings, self.clock = settings, clock
         self.base = f"{without_secrets(settings.url).rstrip('/')}/wp-json/wc/v3/"
         self.http = HttpClient(timeout=settings.timeout, ca_file=settings.ca_file and str(folder / settings.ca_file))
 
@@ -105,7 +106,7 @@ class Api:
         try:
             return int(parsedate_to_datetime(self._glance(path).headers.get("date", "")).timestamp())
         except ValueError:
-            return int(time.time())
+            return int(self.clock.time())
 
     def site(self, path: str) -> str:
         """The address that the site has in its own settings, without the scheme.  Empty if a proxy withholds it."""
@@ -207,7 +208,7 @@ class Api:
             "oauth_consumer_key": self.settings.key,
             "oauth_nonce": secrets.token_hex(16),
             "oauth_signature_method": "HMAC-SHA256",
-            "oauth_timestamp": int(time.time()),
+            "oauth_timestamp": int(self.clock.time()),
         }
         parameters = urlencode(sorted(signed.items()), quote_via=quote)
         text = "&".join(quote(part, safe="") for part in (method, url, parameters))

@@ -7,7 +7,6 @@ import hmac
 import html
 import logging
 import re
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
@@ -66,12 +65,16 @@ class WooCommerce(Connector):
     Settings = settings.Settings
     Options = settings.Options
     coarse_versions = True
+    is_shop = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
-        self.api = Api(self.settings, folder)
         self.resources = sorted({flow.resource for flow in flows if flow.inbound})
         self.warned: set[int] = set()
+
+    @cached_property
+    def api(self) -> Api:
+        return Api(self.settings, self.folder, self.clock)
 
     @cached_property
     def reader(self) -> Reader:
@@ -155,7 +158,7 @@ class WooCommerce(Connector):
             found = f"the API's error {data['code']}" if "code" in data else "no JSON object with an id"
             return Receipt([Event(resource, data, error=f"The webhook's body is {found}.")], poll=polls)
         if action == "deleted":
-            return Receipt([deletion(resource, item["id"])])
+            return Receipt([deletion(resource, item["id"], self.clock.time())])
         if polls and item.get("type") in ("variable", "variation"):
             return Receipt(poll=True)  # only the product shows whether a variation's SKU is its own
         if not is_record(resource, item):
@@ -164,7 +167,7 @@ class WooCommerce(Connector):
             item = {name: value for name, value in item.items() if name not in DESCRIPTIONS}
         event = self.reader.orders.event(item) if resource == "orders" else translate(resource, item)
         if action == "restored" and not polls:  # it must not look older than the deletion, dated by its arrival
-            event.version = max(event.version or 0, int(time.time()))
+            event.version = max(event.version or 0, int(self.clock.time()))
         return Receipt([event])
 
     def complete_webhooks(self, events: list[Event]) -> list[Event]:

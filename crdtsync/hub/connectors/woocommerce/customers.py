@@ -54,12 +54,12 @@ class CustomerWriter:
             return Result("rejected", f"{reason} Edit the account in WordPress.")
         if write.deleted:
             self._api.call("DELETE", f"customers/{present['id']:d}", {"force": "true"})
-            return Result(event=as_current(deletion("customers", present["id"])))
+            return Result(event=as_current(deletion("customers", present["id"], self._api.clock.time())))
         return self._update(write, _event(present), is_found_by_email=not number)
 
     def _absent(self, write: Write, number: int | None, email: str) -> Result:
         """An account that was deleted in the shop is not created again: it would have another id."""
-        gone = as_current(deletion("customers", number)) if number else None
+        gone = as_current(deletion("customers", number, self._api.clock.time())) if number else None
         if write.deleted or not self._flow.creates:
             return Result(event=gone)
         if write.ref and self._two_way:

@@ -5,7 +5,6 @@ A version is the time of the last modification, in whole seconds.  A reference i
 
 from __future__ import annotations
 
-import time
 from datetime import UTC, datetime
 from typing import Any
 
@@ -32,10 +31,9 @@ def meta_of(item: Item) -> dict[str, Any]:
     return {entry["key"]: entry["value"] for entry in item.get("meta_data") or ()}
 
 
-def deletion(resource: str, number: int, *, at: int = 0, parent: int = 0) -> Event:
+def deletion(resource: str, number: int, when: float, *, parent: int = 0) -> Event:
     """It has no key, because a product in the trash may share its SKU with a new one."""
-    at = at or int(time.time())
-    aliases = [f"{resource}:{number}"]
+    at, aliases = int(when), [f"{resource}:{number}"]
     return Event(resource, {"id": number}, deleted=True, time=at, version=at, ref=[parent, number], aliases=aliases)
 
 
@@ -56,7 +54,7 @@ def translate(resource: str, item: Item, parent: Item | None = None) -> Event:
     try:
         number, at = int(item["id"]), modified(item)
         if item.get("status") == "trash":
-            return deletion(resource, number, at=at, parent=parent["id"] if parent else 0)
+            return deletion(resource, number, at, parent=parent["id"] if parent else 0)
         event = Event(resource, item, time=at or None, version=at, ref=[0, number], aliases=[f"{resource}:{number}"])
         if resource == "products":
             _product(event, parent)

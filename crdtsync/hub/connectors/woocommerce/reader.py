@@ -141,7 +141,8 @@ class Reader:
                 found |= {(parent_id, number): translate(resource, item, parent) for number, item in items.items()}
             elif not parent_id:
                 found |= {(0, number): event for number, event in self._by_id(resource, numbers).items()}
-        return [as_current(found.get(ref) or deletion(resource, ref[1], parent=ref[0])) for ref in refs]
+        now = self._api.clock.time()
+        return [as_current(found.get(ref) or deletion(resource, ref[1], now, parent=ref[0])) for ref in refs]
 
     def _by_id(self, resource: str, numbers: list[int]) -> dict[int, Event]:
         """A list leaves out the trash, variations, drafts of orders, and orders with a status of a plugin."""

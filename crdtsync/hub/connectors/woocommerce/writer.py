@@ -195,7 +195,7 @@ class Writer:
                 return Result("rejected", str(error))
             if not is_gone(error.code):
                 raise
-        return Result(event=as_current(deletion("products", number, parent=parent_id)))
+        return Result(event=as_current(deletion("products", number, self._api.clock.time(), parent=parent_id)))
 
     def _send(self, groups: dict[int, list[Write]]) -> None:
         """`groups` are by the id of the parent, or under 0."""
@@ -206,7 +206,7 @@ class Writer:
     def _batch(self, parent_id: int, writes: list[Write]) -> None:
         parent = self._api.by_id("products", [parent_id], QUERIES["products"]).get(parent_id) if parent_id else None
         if parent_id and not parent:
-            self._results |= {write.key: _gone(write) for write in writes}
+            self._results |= {write.key: _gone(write, self._api.clock.time()) for write in writes}
             return
         actions = {"create": [w for w in writes if not w.ref], "update": [w for w in writes if w.ref]}
         body = {action: [self._fields(write) for write in group] for action, group in actions.items() if group}
@@ -261,7 +261,7 @@ class Writer:
     def _result(self, write: Write, item: Item, parent: Item | None) -> Result:
         if error := item.get("error"):
             if write.ref and is_gone(error.get("code", "")):
-                return _gone(write)
+                return _gone(write, self._api.clock.time())
             details = error.get("data") or {}
             other = f" Product {details['resource_id']} has it." if "resource_id" in details else ""
             status = details.get("status", 400)
@@ -293,8 +293,8 @@ def _shared_sku(items: list[Item]) -> str:
     return f"Products {numbers} have the same SKU {items[0]['sku']!r}. Give all but one of them another in the shop."
 
 
-def _gone(write: Write) -> Result:
-    event = as_current(deletion("products", write.ref[1], parent=write.ref[0]))
+def _gone(write: Write, now: float) -> Result:
+    event = as_current(deletion("products", write.ref[1], now, parent=write.ref[0]))
     return Result("stale", "The product was deleted in the shop.", event)
 
 
