@@ -32,6 +32,7 @@ if TYPE_CHECKING:
         Unavailable,
         Write,
     )
+    from crdtsync.hub.extension import Extension
     from crdtsync.hub.kit.catalogue import Catalogue, Column, ForeignKey, TableDefinition
     from crdtsync.hub.kit.connector_faults import ConnectorBug
     from crdtsync.hub.kit.identities import Identity, Mark
@@ -67,6 +68,13 @@ __all__ = [
     "Request", "Result", "Seconds", "System", "Table", "TableDefinition", "TransactionRefused", "Transition",
     "Unavailable", "WholeRow", "Write", "bucket_of", "load", "parse", "run", "whole_value",
 ]  # fmt: skip
+
+
+def default_extension() -> Extension:
+    """What a hub has beyond its core.  It builds on the core, so it is loaded only with the first hub file."""
+    from crdtsync.hub.commerce.extension import COMMERCE
+
+    return COMMERCE
 
 
 def __getattr__(name: str) -> Any:

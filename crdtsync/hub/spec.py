@@ -9,6 +9,8 @@ from typing import Annotated, Any, ClassVar, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from crdtsync.hub import default_extension
+from crdtsync.hub.extension import Extension
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.kit.units import Seconds
 
@@ -295,6 +297,7 @@ class HubConfig:
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
     file: HubConfig | None = None  # all of it, if this is only the part that one hub runs; see `partitions/layout.py`
     partition: int | None = None  # the number of the partition whose part this is
+    extension: Extension = field(default_factory=default_extension, repr=False)
 
     def __repr__(self) -> str:
         return f"HubConfig({str(self.path)!r})"

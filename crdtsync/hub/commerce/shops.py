@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 
-SHOPS = ("woocommerce", "shopify")  # the connectors that have the resources below
 NUMBERED = ("orders", "customers")  # resources whose ids the shop generates
 ORDER_ID = "order_id"
 # Resources to which a write is an action that cannot be taken back, each with the names in its writes.
@@ -39,10 +39,11 @@ _ELEMENT_MAPS: dict[tuple[str, ...], dict[str, str]] = {
 }
 
 
-def with_defaults(table: Mapping[str, Any], kind: str, entity: Entity) -> dict[str, Any]:
-    """A `[[flows]]` table of a system of this type, with what the order cycle fills in.  The connector adds more."""
-    if kind not in SHOPS or "movements" in table:
+def with_defaults(config: HubConfig, table: Mapping[str, Any]) -> dict[str, Any]:
+    """A `[[flows]]` table with what the order cycle fills in.  The connector adds more."""
+    if not is_shop(config, table["system"]) or "movements" in table:
         return dict(table)
+    entity = config.entities[table["entity"]]
     defaults: dict[str, Any] = {}
     if each := table.get("each"):
         paths = tuple(map(str, each)) if isinstance(each, list) else (str(each),)
@@ -65,16 +66,16 @@ def _listed(paths: dict[str, str], entity: Entity) -> dict[str, str]:
 
 
 def is_shop(config: HubConfig, system: str) -> bool:
-    return config.systems[system].type in SHOPS
+    return connector_class(config.systems[system].type).is_shop
 
 
 def is_action(config: HubConfig, flow: Flow) -> bool:
-    return is_shop(config, flow.system) and flow.resource in ACTIONS and flow.direction == "out"
+    return flow.resource in ACTIONS and flow.direction == "out" and is_shop(config, flow.system)
 
 
 def has_shop_ids(config: HubConfig, flow: Flow) -> bool:
     """Whether the flow's key is an id that a shop generates, of an entity with local ids."""
-    is_numbered = is_shop(config, flow.system) and flow.resource in NUMBERED and not flow.movements
+    is_numbered = flow.resource in NUMBERED and not flow.movements and is_shop(config, flow.system)
     return is_numbered and config.entities[flow.entity].ids == "local"
 
 
@@ -91,11 +92,6 @@ def is_about_customers(flow: Flow) -> bool:
 def reads_buyers(flow: Flow) -> bool:
     """Whether it reads the customers in a shop's orders."""
     return flow.each in (BUYER, [BUYER])
-
-
-def reads_accounts(config: HubConfig, flow: Flow) -> bool:
-    """Whether it reads a shop's customers themselves, and not those in its orders."""
-    return flow.inbound and flow.resource == "customers" and has_shop_ids(config, flow)
 
 
 def reads_actions(config: HubConfig, flow: Flow) -> bool:

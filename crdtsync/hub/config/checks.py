@@ -10,9 +10,7 @@ from typing import Any
 
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
-from crdtsync.hub.commerce.orders import checks as orders
-from crdtsync.hub.commerce.stock import checks as stock
-from crdtsync.hub.config import changes, derived, partitions
+from crdtsync.hub.config import changes, derived, partitions, stock
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -99,7 +97,7 @@ def problems(config: HubConfig) -> Findings:
     yield from derived.problems(config)
     yield from partitions.problems(config)
     mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
-    yield from mistakes or list(id_problems(config)) or orders.problems(config)
+    yield from mistakes or list(id_problems(config)) or config.extension.problems(config)
     for name in () if mistakes else config.systems:
         connector = new_connector(config, name)
         found = [*_directions(config, connector), *partitions.unfit_flows(config, connector), *connector.validate()]

@@ -16,9 +16,7 @@ from urllib.parse import unquote
 import msgspec
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.commerce.orders.readers import settle_element_flows
-from crdtsync.hub.commerce.shops import with_defaults
-from crdtsync.hub.commerce.stock import checks as stock
+from crdtsync.hub.config import stock
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.choices import choices_at
 from crdtsync.hub.config.flow_groups import expand_flows
@@ -100,7 +98,7 @@ class _Reader:
             raise self.fail(("flows",), "Write each flow under its own [[flows]], with double brackets.")
         config.flows = [self.flow(index, table) for index, table in enumerate(expand_flows(config, flows))]
         _name_flows(config.flows)
-        settle_element_flows(config)
+        config.extension.complete(config)
 
     def expand(self, value: Any, keys: Keys) -> Any:
         """Replace `${NAME}` and `${NAME:-default}`, and note the secrets.  `$${NAME}` stays as `${NAME}`."""
@@ -201,7 +199,7 @@ class _Reader:
         if isinstance(table.get("movements"), str):
             table["movements"] = {"field": table["movements"]}
         connector = self.connectors[table["system"]]
-        table = with_defaults(table, self.config.systems[table["system"]].type, self.config.entities[table["entity"]])
+        table = self.config.extension.flow_defaults(self.config, table)
         defaults = connector.defaults(table)
         if isinstance(table.get("movements"), dict):
             table["movements"] = _movements(table, defaults)

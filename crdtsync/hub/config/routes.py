@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import msgspec
 
-from crdtsync.hub.commerce.stock.checks import stock_flows
-from crdtsync.hub.config.mappers import further_shape, keeps_keys, mapper_for
+from crdtsync.hub.config.stock import stock_flows
 from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.extension import Extension, Traits
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_DELETES, Rules
 from crdtsync.hub.mapping.fields import Fields
@@ -36,6 +36,8 @@ class Route:
     # By field, the levels that the system changes by itself and does not count.  The hub keeps an account of each.
     offers: dict[str, Offer]
     counted_by_rows: frozenset[str]  # the entity's ledgers for which some flow has `movements.count`
+    traits: Traits
+    extension: Extension
     clock: Clock
     share: Share | None = None  # in a partition, the records that it has
 
@@ -44,7 +46,8 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
     """By flow name, in the order of the file.  Large values need the `store`."""
     fields = {name: Fields(entity, cipher, store) for name, entity in config.entities.items()}
     readers = {(flow.entity, flow.link): flow for flow in config.flows if flow.inbound and not flow.movements}
-    routes = {}
+    routes, extension = {}, config.extension
+    traits = {flow.name: extension.traits(config, flow) for flow in config.flows}
     for flow in config.flows:
         connector = connector_class(config.systems[flow.system].type)
         two_way = config.two_way(flow) and not flow.movements
@@ -56,22 +59,24 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         writer = writers[0] if two_way else flow
         routes[flow.name] = Route(
             flow=flow,
-            mapper=mapper_for(config, flow, fields, store),
+            mapper=extension.mapper(config, flow, fields, store),
             rules=Rules(_policies(config, reader), history),
             link_prefix=state.link_prefix(flow.entity, link_name(reader)),
             two_way=two_way,
-            fingerprint=_fingerprint(config, flow, two_way),
-            reading=mapper_for(config, reader, fields, store),
+            fingerprint=_fingerprint(config, flow, traits[flow.name], two_way),
+            reading=extension.mapper(config, reader, fields, store),
             exact=connector.marks_own_writes and not history,
             never_reuses_refs=connector.never_reuses_refs,
             places=state.digest(flow.entity, link_name(reader) if reader.inbound else [flow.name])[:12],
             moves_rows=writer.outbound
             and writer.deliver == "state"
-            and not (writer.dry_run or reader.dry_run or keeps_keys(config, writer))
+            and not (writer.dry_run or reader.dry_run or traits[writer.name].keeps_keys)
             and config.partition is None
             and connector.renames_in_place(writer),
             offers=_offers(config, flow, fields[flow.entity]),
             counted_by_rows=_counted_by_rows(config, flow.entity),
+            traits=traits[flow.name],
+            extension=extension,
             clock=store.clock if store else SYSTEM_CLOCK,
             share=flow.own_keys,
         )
@@ -118,7 +123,7 @@ def options_that_count(options: Table) -> dict[str, object]:
     return {key: value for key, value in msgspec.to_builtins(options, enc_hook=str).items() if key not in unset}
 
 
-def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
+def _fingerprint(config: HubConfig, flow: Flow, traits: Traits, two_way: bool) -> str:
     if flow.deliver == "changes":  # with another `map` or `when` it goes on where it was, so that it skips no change
         return state.digest(flow.entity, flow.system, flow.deliver, flow.dry_run)[:8]
     shape: list[object] = [
@@ -130,7 +135,7 @@ def _fingerprint(config: HubConfig, flow: Flow, two_way: bool) -> str:
         flow.transform_out,
         flow.read_only,
     ]
-    shape += [flow.write_only, flow.creates, *further_shape(config, flow)]
+    shape += [flow.write_only, flow.creates, *traits.shape]
     shape += [msgspec.to_builtins(flow.sells)] if flow.sells else []
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
     fields = ["*"] if flow.all_columns else fields

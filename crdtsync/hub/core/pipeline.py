@@ -27,8 +27,6 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from crdtsync.hub.commerce import shops
-from crdtsync.hub.commerce.actions.shipment_lines import ShipmentLines
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.commit.forks import Forks
 from crdtsync.hub.config.routes import Route, compile_routes
@@ -80,8 +78,8 @@ class Pipeline:
         by_entity: dict[str, list[Route]] = {entity: [] for entity in config.entities}
         for route in self.routes.values():
             by_entity[route.flow.entity].append(route)
-        self._shipment_lines = ShipmentLines(config)
-        self.layouts = Layouts(self.state, config, by_entity, self._shipment_lines.entities, self.lock)
+        self._follower = config.extension.record_follower(config)
+        self.layouts = Layouts(self.state, config, by_entity, self._follower.entities, self.lock)
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self._forks = Forks(self.state, self.copies, self.mergers)
         self.slow_reads, self.witnesses = SlowReads(), Witnesses(self.clock)
@@ -90,8 +88,7 @@ class Pipeline:
     def _merger_of(self, entity: str, routes: list[Route]) -> Merger:
         links, systems = merged_links(self.layouts.links[entity]), list(self.config.systems)
         readers = [route for route in routes if route.flow.inbound and not (route.flow.movements or route.flow.dry_run)]
-        # What was typed into a checkout must not replace what an account or a database has.
-        readers.sort(key=lambda route: (shops.reads_buyers(route.flow), systems.index(route.flow.system)))
+        readers.sort(key=lambda route: (route.traits.gives_way, systems.index(route.flow.system)))
         return Merger(Fields(self.config.entities[entity], self.cipher, self.state), readers, links, self.conflicts)
 
     @property
@@ -125,7 +122,7 @@ class Pipeline:
             for record in list(records.expanded.values()):
                 if record.to_merge:
                     self._merge(work, record)
-        self._shipment_lines.note(work)
+        self._follower.note(work)
         if heads is not None and work.entities:
             self._forks.check_unaffected(work, heads)
         self.committer.commit(work, owns_records=self.merging or self.layouts.standing.alone)

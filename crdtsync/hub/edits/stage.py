@@ -5,29 +5,22 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 
-from crdtsync.hub.commerce.stock.accounts import Accounts
-from crdtsync.hub.commerce.stock.counts import CountReader
-from crdtsync.hub.commerce.stock.movements import MovementReader
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Finding, Invalid, Reading
 from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.records import RecordReader
+from crdtsync.hub.extension import Reader
 from crdtsync.hub.mapping.validation import Validator
-from crdtsync.hub.records.ledger_reads import is_counted
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.spec import HubConfig
-
-Reader = RecordReader | MovementReader | CountReader
 
 
 def reader_for(config: HubConfig, route: Route, routes: Sequence[Route]) -> Reader:
     """`routes` are those of all flows."""
     flow = route.flow
-    if flow.movements and flow.movements.count:
-        return CountReader(route, routes, flow.movements)
-    if flow.movements:
-        return MovementReader(route, routes, flow.movements, config.hub.retention.movements)
+    if (reader := config.extension.reader(config, route, routes)) is not None:
+        return reader
     with closing(new_connector(config, flow.system)) as connector:
         filter = Filter(route, lists_records=connector.lists_records(flow))
     return RecordReader(route, routes, Validator(config.entities[flow.entity], config.folder), filter)
@@ -58,18 +51,6 @@ def _find_until_flushed(readings: Sequence[Reading], readers: Mapping[str, Reade
         if finding is None and work.flushes != flushes:
             break
     return findings
-
-
-def follow_levels(findings: Sequence[Finding], accounts: Mapping[str, Accounts], work: Work) -> None:
-    """Show the levels that a page has brought to their accounts, which are given by flow."""
-    for finding in findings if accounts else ():
-        if finding.flow is not None and (kept := accounts.get(finding.flow.name)) and kept.are_kept(work):
-            for name in finding.records:
-                record = work.record(finding.flow.entity, name.partition(":")[2])
-                if any(
-                    each.level and not is_counted(record, field) for field, each in kept.follow(work, record).items()
-                ):
-                    record.touch(())  # it may be the opening level of a location that has started from nothing
 
 
 def _load(records: EntityWork, readings: list[Reading]) -> None:

@@ -6,12 +6,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from crdtsync.errors import ConfigError
-from crdtsync.hub.commerce.shops import has_shop_ids, numbering_flows
 from crdtsync.hub.config.ids import IdColumns
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -26,11 +25,16 @@ class Origins(NamedTuple):
 def origins_of(config: HubConfig, store: State, entity: str) -> Origins:
     if (stored := store.rows.get(state.IDS + entity)) is not None:
         return Origins(*stored)
-    flows = [flow for flow in config.flows if flow.entity == entity and not has_shop_ids(config, flow)]
+    flows = _flows_of(config, entity, has_own_ids=False)
     readers = [flow.system for flow in flows if flow.inbound]
     before = store.rows.get(state.CONFIG, {"flows": []})["flows"] if _has_records(store, entity) else []
     shared = list(dict.fromkeys(flow["system"] for flow in before if flow["entity"] == entity))
     return Origins(next(iter([name for name in readers if name in shared] or readers), ""), shared)
+
+
+def _flows_of(config: HubConfig, entity: str, *, has_own_ids: bool) -> list[Flow]:
+    flows = (flow for flow in config.flows if flow.entity == entity)
+    return [flow for flow in flows if config.extension.traits(config, flow).has_own_ids == has_own_ids]
 
 
 def _has_records(store: State, entity: str) -> bool:
@@ -43,7 +47,8 @@ def store_origins(config: HubConfig, store: State) -> None:
         is_stored = store.rows.get(state.IDS + name) is not None
         if entity.ids == "local" and not is_stored:
             origins = origins_of(config, store, name)
-            if shops := [system for system in origins.shared if numbering_flows(config, system, name)]:
+            numbering = {flow.system for flow in _flows_of(config, name, has_own_ids=True)}
+            if shops := [system for system in origins.shared if system in numbering]:
                 raise ConfigError(
                     f"{config.where('entities', name, 'ids')}: {name} has records under the ids of {shops[0]}, which "
                     "local ids would double. Give the entity another name, or keep its shared ids."

@@ -8,7 +8,6 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
-from crdtsync.hub.commerce.shops import paired_entities
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import IdColumns, id_columns
 from crdtsync.hub.connector import Connector, Unavailable
@@ -69,7 +68,7 @@ class Tables:
         was_set_up = self._store.rows.get(noted)
         if not self._is_set_up(pairs):
             has_old_rows = self._system in origin.shared or self._config.entities[flow.entity].match
-            needs_pairs = table.is_written or flow.entity in paired_entities(self._config)
+            needs_pairs = table.is_written or flow.entity in self._config.extension.paired_entities(self._config)
             if not (needs_pairs or was_set_up or (has_old_rows and not spelling.is_plain)):
                 return Pairs(self.db, None, flow, table.id, spelling)
             if was_set_up and pairs.highest_row() is not None:

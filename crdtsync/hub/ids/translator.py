@@ -7,13 +7,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import Any
 
-from crdtsync.hub.commerce.customers.pairing import CustomerTable
-from crdtsync.hub.commerce.customers.people import People
-from crdtsync.hub.commerce.shops import customer_entities
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.core.pages import chunks
+from crdtsync.hub.extension import RowMatcher
 from crdtsync.hub.ids import origins, restores
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.reading import Reader
@@ -24,7 +22,6 @@ from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 
 PAGES_AT_ONCE = 100  # of a cascade, whose ids are looked up together
@@ -40,21 +37,20 @@ def connect(
         connector.has_record = has_record
     if not id_columns(config, system):
         return connector
-    return Translator(config, store, connector, meets_customers=has_record is not None)
+    return Translator(config, store, connector, matches_rows=has_record is not None)
 
 
 class Translator(Connector):
     marks_own_writes = True
     scans_cheaply = True
 
-    def __init__(self, config: HubConfig, store: State, inner: Connector, *, meets_customers: bool) -> None:
-        """`meets_customers`: it belongs to the running hub, which alone decides who a new customer is."""
+    def __init__(self, config: HubConfig, store: State, inner: Connector, *, matches_rows: bool) -> None:
+        """`matches_rows`: it belongs to the running hub, which alone decides which record a new row is."""
         super().__init__(inner.system, inner.flows, inner.folder)
         self._config, self._store, self._inner = config, store, inner
         self._tables = Tables(config, store, inner)
         self._reader = Reader(self._tables)
-        entities = customer_entities(config) & self._tables.local.keys() if meets_customers else ()
-        self._people = {entity: People(store, entity, Cipher.of(config)) for entity in entities}
+        self._matchers = config.extension.row_matchers(config, store) if matches_rows else {}
         self._in_transaction = self._is_locked = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
         vars(self)["has_json_null"] = inner.has_json_null  # which differs between databases, unlike the two above
@@ -86,10 +82,11 @@ class Translator(Connector):
     def _translates(self, flow: Flow) -> bool:
         return flow.resource in self._tables.columns and holds_rows(self._config, flow)
 
-    def _customer_table(self, entity: str) -> CustomerTable | None:
-        if entity not in self._people or (pairs := self._tables.logged_pairs(entity)) is None:
+    def _matcher(self, entity: str) -> RowMatcher | None:
+        if entity not in self._matchers or entity not in self._tables.local:
             return None
-        return CustomerTable(self._config, self._store, pairs, self._people[entity])
+        pairs = self._tables.logged_pairs(entity)
+        return None if pairs is None else self._matchers[entity](pairs)
 
     @contextmanager
     def _adding_pairs(self) -> Iterator[None]:
@@ -119,8 +116,8 @@ class Translator(Connector):
                 both = list(zip(page.events, events, strict=True))
                 if restores.pair_newcomers(self._config, self._store, pairs, kinds, both):
                     events = self._reader.logged(page.events)
-            if (customers := self._customer_table(entity)) is not None:
-                customers.meet(page.events, self._adding_pairs, is_log=True)
+            if (matcher := self._matcher(entity)) is not None:
+                matcher.meet(page.events, self._adding_pairs, is_log=True)
                 events = self._reader.logged(page.events)
         return events
 
@@ -146,8 +143,8 @@ class Translator(Connector):
     def _present(self, flow: Flow, events: list[Event]) -> list[Event]:
         if not self._translates(flow):
             return events
-        if flow.inbound and (customers := self._customer_table(flow.entity)) is not None:
-            customers.meet(events, self._adding_pairs, is_log=False)
+        if flow.inbound and (matcher := self._matcher(flow.entity)) is not None:
+            matcher.meet(events, self._adding_pairs, is_log=False)
         return self._reader.present(events)
 
     # -- whole rows, whose `content` has the database's own ids
@@ -228,7 +225,7 @@ class Translator(Connector):
         if not self._is_locked and self._tables.pairs(flow.entity) is not None:
             self._tables.pair_table.lock()
             self._is_locked = True
-        results = Writer(self._inner, self._tables, flow, self._customer_table(flow.entity), self._people).write(writes)
+        results = Writer(self._inner, self._tables, flow, self._matcher(flow.entity), self._matchers).write(writes)
         events = iter(self._reader.present([result.event for result in results if result.event is not None]))
         return [
             result if result.event is None else dataclasses.replace(result, event=next(events)) for result in results

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from crdtsync.hub.commerce.customers.pairing import CustomerTable
-from crdtsync.hub.commerce.customers.people import People
 from crdtsync.hub.connector import Connector, Event, Result, Write
 from crdtsync.hub.connectors.sql import KEY_TAKEN
+from crdtsync.hub.extension import RowMatcher
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.pairs import Pair, Pairs
 from crdtsync.hub.ids.tables import Tables
@@ -27,12 +26,12 @@ class Writer:
         connector: Connector,
         tables: Tables,
         flow: Flow,
-        customers: CustomerTable | None,
-        people: Mapping[str, People],
+        matcher: RowMatcher | None,
+        matchers: Mapping[str, Callable[[Pairs], RowMatcher]],
     ) -> None:
-        """`customers` is set if the flow writes a shop's.  `people` are by entity."""
-        self._people = people
-        self._connector, self._tables, self._flow, self._customers = connector, tables, flow, customers
+        """`matcher` is that of the flow's own table.  `matchers` are by entity."""
+        self._matchers = matchers
+        self._connector, self._tables, self._flow, self._matcher = connector, tables, flow, matcher
         self._table = tables.columns[flow.resource]
         self._own = tables.pairs(flow.entity) if self._table.id else None
         self._references = {
@@ -73,17 +72,11 @@ class Writer:
             pairs = self._tables.pairs(entity)
             assert pairs is not None
             ids, known = pairs.ids(wanted)
-            if entity in self._people and entity != self._flow.entity:
-                ids |= self._ids_of_twins(pairs, self._people[entity], wanted - ids.keys())
+            if entity in self._matchers and entity != self._flow.entity:
+                ids |= self._matchers[entity](pairs).substitutes(wanted - ids.keys())
             unpaired = {id for id in ids.values() if id not in known.pairs}
             vacant = unpaired - pairs.with_rows(unpaired)
             self._ids[entity], self._vacant[entity] = ids, {key for key, id in ids.items() if id in vacant}
-
-    def _ids_of_twins(self, pairs: Pairs, people: People, keys: set[str]) -> dict[str, int]:
-        """An order of a customer who can get no row refers to the row that is in the way."""
-        twins = {key: person.twin for key in keys if (person := people.person(key)) is not None and person.twin}
-        ids = pairs.ids(set(twins.values()))[0]
-        return {key: ids[twin] for key, twin in twins.items() if twin in ids}
 
     def _missing(self, write: Write) -> tuple[str, str] | None:
         """(column, key) of a reference that has no id.
@@ -157,10 +150,10 @@ class Writer:
             self._insert(self._own, new)
 
     def _adopted(self, new: Batch) -> Batch:
-        """Take those customers out of `new` whom the table has already.  If it is read, its values stand for now."""
-        if self._customers is None or not new:
+        """Take those records out of `new` that the table has already.  If it is read, its values stand for now."""
+        if self._matcher is None or not new:
             return {}
-        ids, results = self._customers.find_rows(list(new.values()))
+        ids, results = self._matcher.find_rows(list(new.values()))
         for place in [place for place, write in new.items() if self._key(write.key_data) in results]:
             self._results[place] = results[self._key(new.pop(place).key_data)]
         self._ids[self._flow.entity] |= ids

@@ -9,7 +9,6 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
-from crdtsync.hub.commerce import shops
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.core.pages import Origin
@@ -84,11 +83,9 @@ class Backfills:
 
     def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> Steps[bool]:
         """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
-        config = self._pipeline.config
         waiting = {*self.blocked, *self._intake.gaps.unread}
         routes = [route for route in self._intake.routes if route.flow.name not in waiting]
-        # An order may have another address than its account, and would be taken for somebody else's.
-        routes.sort(key=lambda route: not shops.reads_accounts(config, route.flow))
+        routes.sort(key=lambda route: not route.traits.is_read_first)
         for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):
             latest = self._latest(route)
             if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
@@ -104,8 +101,7 @@ class Backfills:
         self, worker: Worker, route: Route, backfill: Backfill, has_read_until: Callable[[float], bool]
     ) -> Steps[None]:
         flow = route.flow
-        # Only the log tells a new shipment from an old one, so it has to bring a row before the scan does.
-        follows_log = route.exact and shops.reads_actions(self._pipeline.config, flow)
+        follows_log = route.exact and route.traits.scans_after_log
         for page in worker.connector.scan(flow, backfill.position):
             check_page(page, "scan")
             scanned = self._pipeline.clock.time()

@@ -15,7 +15,7 @@ import xxhash
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Origin, Outcome
 from crdtsync.hub.edits.records import RecordReader
-from crdtsync.hub.edits.stage import Reader
+from crdtsync.hub.extension import Reader
 from crdtsync.hub.inbound.arrivals import CLOCK_AHEAD_MAX
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.mapping.stage import FlowMapping

@@ -9,20 +9,18 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from crdtsync.hub.commerce.orders.stage import DOCUMENTS_AT_ONCE, Documents
-from crdtsync.hub.commerce.stock.accounts import Accounts
-from crdtsync.hub.commerce.stock.posted import REREADS
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import EXTREME, Arrival, Origin
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.edits.stage import find_edits, follow_levels, reader_for
+from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.gaps import Gaps
 from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
+from crdtsync.hub.store.state import REREADS
 
 if TYPE_CHECKING:
     from crdtsync.hub.tracing.inbound import PageSpans
@@ -46,11 +44,10 @@ class Intake:
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
         all_routes = list(pipeline.routes.values())
         self._readers = {route.flow.name: reader_for(pipeline.config, route, all_routes) for route in self.routes}
-        self._documents = Documents(pipeline.config, self.routes, self._readers)
+        self._page_reader = pipeline.config.extension.page_reader(pipeline.config, self.routes, self._readers)
         self._mappings = [
-            FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._documents.flows
+            FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
         ]
-        self._accounts = {route.flow.name: Accounts(route) for route in self.routes if route.offers}
         self._quarantine = Quarantine(pipeline, system)
         self._reporter = Reporter(pipeline, system)
         is_plain = self._reporter.logs_plainly and pipeline.spans is None
@@ -60,7 +57,7 @@ class Intake:
         """Store the effects of the events, and with the last of them `rows`, such as a position.  It does not sync."""
         if events and not origin.attempts:
             self._quarantine.check_room()
-        size = DOCUMENTS_AT_ONCE if self._documents.takes_any(events) else EVENTS_AT_ONCE
+        size = self._page_reader.page_size(events, EVENTS_AT_ONCE)
         for start in range(0, max(len(events), 1), size):
             page = events[start : start + size]
             last_rows = rows if start + size >= len(events) else None
@@ -83,8 +80,7 @@ class Intake:
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.events)
                 traced = self._start_spans(spans, origin, arrivals)
                 readings = map_page(arrivals, mappings)
-                findings = self._documents.add_findings(work, arrivals, find_edits(readings, self._readers, work))
-                follow_levels(findings, self._accounts, work)
+                findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
                 summaries = summarise(arrivals, findings)
                 self._quarantine.add(work, summaries)
                 has_rereads = any(key.startswith(REREADS) for key in work.late)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from crdtsync.hub.commerce.stock.posted import REREADS
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.core.pages import Origin, chunks
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.kit.connector_faults import check_events
+from crdtsync.hub.store.state import REREADS
 
 FETCHED_AT_ONCE = 50
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
+from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.expressions import MISSING
@@ -201,6 +202,9 @@ class Mapper:
             return self.fields.unseal(values)
         except ValueError as error:
             raise Invalid(str(error)) from None
+
+    def note_results(self, writes: Sequence[Write], results: Sequence[Result]) -> None:
+        """For a mapper that learns the system's ids from its answers."""
 
     def write_record(self, key: str, values: dict[str, Any], record: Mapping[str, Any]) -> dict[str, Any] | None:
         """`write`, for a record that is about to be sent."""

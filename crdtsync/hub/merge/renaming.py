@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from crdtsync.hub.commerce.stock.accounts import Accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival
 from crdtsync.hub.links.edit import EXISTS, NEVER, Edit, Rules
@@ -112,9 +111,8 @@ class Renamer:
             moved = link
             left = self._vacated(link, arrival) if is_source else self._left_behind(work, route, record.key, link)
             work.moved_links.append((prefix, record.key, target.key))
-            if route is not None and route.offers:
-                Accounts(route).move(work, record, target)
             if route is not None:
+                route.extension.follow_rename(work, route, record, target)
                 Places(work, route).follow(record.key, target.key)
         else:  # the rows stay under their keys and get their new records' values, so only the edits move
             moved = _with_edits(other if other.may_exist else Link(other.version), link.edits)

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from crdtsync.hub.commerce.stock.account import Account
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change, PackedChange
 from crdtsync.hub.records import stored
@@ -186,7 +185,7 @@ class Work:
         self.early: dict[str, Any] = {}  # rows to write before the records, because a repeat of them is harmless
         self.late: dict[str, Any] = {}  # rows to write with or after the last record, such as a position
         self.posts: dict[str, list[Post]] = {}  # by the key of their document's row in `late`
-        self.accounts: dict[str, dict[str, Account]] = {}  # by the key of their row; see `accounts.py`
+        self.decoded: dict[str, Any] = {}  # by key, rows that the extension changes in place and writes itself
         self.moved_links: list[tuple[str, str, str]] = []  # (prefix, old key, new key)
         self._read: dict[str, Any] = {}  # see `cached`
 

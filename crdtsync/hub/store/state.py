@@ -46,6 +46,7 @@ OPEN_CONFLICTS = ROOT + "open/"  # + id
 CLOSED_CONFLICTS = ROOT + "conflicts/"  # + id
 DEAD_LETTERS = ROOT + "dead/"  # + id
 DOCUMENTS = ROOT + "documents/"  # + digest of flow and document: the movements that an order has posted
+REREADS = ROOT + "rereads/"  # + system/digest: [flow, reference, request id] of a document to fetch again
 ALIASES = ROOT + "aliases/"  # + digest of flow and alias: {key: reference}
 OVERLAPS = ROOT + "overlaps/"  # + digest of link and key: about a key that several rows of the system have
 PLACES = ROOT + "places/"  # + `Route.places`/key: a `Place`, while a system has a record under another key
@@ -63,7 +64,7 @@ VERIFY_REQUESTS = ROOT + "verify/"  # + flow: the id of an operator's last reque
 CONVERTED = ROOT + "converted/"  # + entity: how far its records of format 1 have been converted
 TABLES = ROOT + "tables/"  # + digest of flow and resource: what the hub knows of a table that it follows
 IDS = ROOT + "ids/"  # + entity: the `Origins` of its keys, if it has local ids
-PEOPLE = ROOT + "people/"  # + entity/: which record a shop's customer is; see `mapping/people.py`
+PEOPLE = ROOT + "people/"  # + entity/: which record a shop's customer is; see `commerce/customers/people.py`
 LISTS = ROOT + "lists/"  # + digest of link and document: the elements that it had last
 LINES = ROOT + "lines/"  # + digest of entity, field and shipment/key: a line that the shipment has or had
 ACTIONS = ROOT + "actions/"  # + flow: when it began to ship, cancel or write notes
@@ -117,6 +118,12 @@ def merged_prefix(entity: str) -> str:
 @cache
 def link_prefix(entity: str, link: str) -> str:
     return f"{ROOT}e/{entity}/l/{digest(link)[:8]}/"
+
+
+def accounts_prefix(entity: str, link_prefix: str) -> str:
+    """Of a link's stock accounts.  It is below the entity's, so that a two-way flow learns of their changes."""
+    base = entity_prefix(entity)
+    return f"{base}a/{link_prefix.removeprefix(base + 'l/')}"
 
 
 def digest(*parts: Any) -> str:

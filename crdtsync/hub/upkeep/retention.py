@@ -7,7 +7,6 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
-from crdtsync.hub.commerce.stock.posted import Posted
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.logs import cursors, metrics, undo_log
@@ -139,7 +138,7 @@ class Retainer:
                 yield REST
                 if worker.stopping:
                     return
-        yield from self._expire(worker, state.DOCUMENTS, lambda row: Posted.of(row).changed_at, cutoff)
+        yield from self._expire(worker, state.DOCUMENTS, self._pipeline.config.extension.posted_at, cutoff)
 
     def _longest_absence(self) -> float:
         """A till that is offline has movements that folding would supersede."""

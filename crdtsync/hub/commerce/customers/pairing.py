@@ -8,12 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any, NamedTuple
 
 from crdtsync.hub.commerce.customers.people import People, deciding
+from crdtsync.hub.commerce.shops import customer_entities
 from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.core.pages import chunks
+from crdtsync.hub.extension import RowMatcher
 from crdtsync.hub.ids.checks import match_columns
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.pairs import ROWS_AT_ONCE, Pair, Pairs
@@ -21,6 +24,7 @@ from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 
 
@@ -31,8 +35,13 @@ class Found(NamedTuple):
     results: dict[str, Result]  # where the row is another record's
 
 
+def customer_tables(config: HubConfig, store: State) -> dict[str, Callable[[Pairs], RowMatcher]]:
+    people = {entity: People(store, entity, Cipher.of(config)) for entity in customer_entities(config)}
+    return {entity: partial(CustomerTable, config, store, each) for entity, each in people.items()}
+
+
 class CustomerTable:
-    def __init__(self, config: HubConfig, store: State, pairs: Pairs, people: People) -> None:
+    def __init__(self, config: HubConfig, store: State, people: People, pairs: Pairs) -> None:
         self._store, self._pairs, self._people, self._system = store, pairs, people, pairs.spelling.system
         self._entity, self._columns = config.entities[pairs.flow.entity], match_columns(config, pairs.flow)
 
@@ -105,6 +114,12 @@ class CustomerTable:
                 people.note_twin(key, owner, self._system, mark)
                 found.results[key] = self._give_way(key, owner)
         return found
+
+    def substitutes(self, keys: set[str]) -> dict[str, int]:
+        """An order of a customer who can get no row refers to the row that is in the way."""
+        twins = {key: person.twin for key in keys if (person := self._people.person(key)) is not None and person.twin}
+        ids = self._pairs.ids(set(twins.values()))[0]
+        return {key: ids[twin] for key, twin in twins.items() if twin in ids}
 
     def _rows_with(self, values: set[str]) -> dict[int, str]:
         """By id, the marks of the rows that have one of these in the first `match` column."""

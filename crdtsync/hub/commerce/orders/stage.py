@@ -17,15 +17,17 @@ from crdtsync.hub.commerce.customers.recognition import Customers
 from crdtsync.hub.commerce.orders import readers as documents
 from crdtsync.hub.commerce.orders.elements import ElementMapper
 from crdtsync.hub.commerce.orders.shop_ids import CustomerMapper
+from crdtsync.hub.commerce.orders.states import Document, Listed, decode_document, digest_of, document_row
+from crdtsync.hub.commerce.stock.accounts import Accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Reading
-from crdtsync.hub.edits.stage import Reader, find_edits
+from crdtsync.hub.edits.stage import find_edits
+from crdtsync.hub.extension import Reader
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import Version
 from crdtsync.hub.mapping.stage import FlowMapping
-from crdtsync.hub.records.lists import Document, Listed, decode_document, digest_of, document_row
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
 
@@ -46,27 +48,35 @@ class _Refused(Exception):
 
 
 class Documents:
-    """Use it under the pipeline's lock."""
+    """A `PageReader`."""
 
     def __init__(self, config: HubConfig, routes: Sequence[Route], readers: Mapping[str, Reader]) -> None:
         """`routes` are the system's inbound ones."""
-        self._readers, self._kinds = readers, list[_Kind | _Accounts]()
+        self._readers, self._kinds = readers, list[_Kind | _Customers]()
         for route in routes:
             family = [flow.name for flow in documents.readers_of(config, route.flow)]
             if family[:1] == [route.flow.name]:
                 self._kinds.append(_Kind(config, [each for each in routes if each.flow.name in family]))
             elif not family and isinstance(route.mapper, CustomerMapper):
-                self._kinds.append(_Accounts(route, route.mapper))
+                self._kinds.append(_Customers(route, route.mapper))
         self.flows = {flow.name for kind in self._kinds for flow in kind.flows}  # which the other stages leave out
+        self._accounts = {route.flow.name: Accounts(route) for route in routes if route.offers}
 
-    def takes_any(self, events: Sequence[Event]) -> bool:
+    def page_size(self, events: Sequence[Event], usual: int) -> int:
         resources = {kind.flows[0].resource for kind in self._kinds}
-        return bool(resources) and ("" in resources or any(event.resource in resources for event in events))
+        takes_any = bool(resources) and ("" in resources or any(event.resource in resources for event in events))
+        return DOCUMENTS_AT_ONCE if takes_any else usual
 
-    def add_findings(self, work: Work, arrivals: Sequence[Arrival], others: list[Finding]) -> list[Finding]:
-        """Find the edits of its flows.  Returns their findings and the `others`, in the order of the arrivals."""
-        if not self._kinds:
-            return others
+    def finish(self, work: Work, arrivals: Sequence[Arrival], findings: list[Finding]) -> list[Finding]:
+        """Find the edits of its flows, and show the page's stock levels to their accounts."""
+        if self._kinds:
+            findings = self._with_documents(work, arrivals, findings)
+        for finding in findings if self._accounts else ():
+            if finding.flow is not None and (accounts := self._accounts.get(finding.flow.name)):
+                accounts.follow_page(work, finding.records)
+        return findings
+
+    def _with_documents(self, work: Work, arrivals: Sequence[Arrival], others: list[Finding]) -> list[Finding]:
         findings, count = list(others), 0
         for arrival in arrivals:
             for kind in self._kinds:
@@ -79,7 +89,7 @@ class Documents:
         places = {id(arrival): place for place, arrival in enumerate(arrivals)}
         return sorted(findings, key=lambda finding: places[id(finding.arrival)])
 
-    def _find(self, work: Work, kind: _Kind | _Accounts, arrival: Arrival) -> list[Finding]:
+    def _find(self, work: Work, kind: _Kind | _Customers, arrival: Arrival) -> list[Finding]:
         """At least one finding."""
         first = kind.flows[0]
         if arrival.duplicate:
@@ -101,7 +111,7 @@ def _is_for(arrival: Arrival, flows: Sequence[Flow]) -> bool:
     return not arrival.origin.flow or any(flow.name == arrival.origin.flow for flow in flows)
 
 
-class _Accounts:
+class _Customers:
     """A shop's customers."""
 
     def __init__(self, route: Route, mapper: CustomerMapper) -> None:

@@ -6,9 +6,9 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from crdtsync.hub.commerce.orders.readers import header_of, readers_of
+from crdtsync.hub.commerce.orders.states import decode_document, document_row
 from crdtsync.hub.commerce.shops import customer_entities
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.records.lists import decode_document, document_row
 from crdtsync.hub.spec import Flow
 
 

@@ -8,12 +8,13 @@ on: a hub of format 1 would book orders without it.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from crdtsync.hub.commerce.stock.account import SECOND, Account
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.link import Link
+from crdtsync.hub.records.ledger_reads import is_counted
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import codec, state
@@ -25,20 +26,14 @@ ByField = dict[str, Account]
 _decode = codec.decoder(ByField)
 
 
-def accounts_prefix(entity: str, link_prefix: str) -> str:
-    """Of the rows.  It is below the entity's, so that a two-way flow learns of their changes."""
-    base = state.entity_prefix(entity)
-    return f"{base}a/{link_prefix.removeprefix(base + 'l/')}"
-
-
 def stored_accounts(store: State, entity: str, link_prefix: str, key: str) -> ByField:
-    (row,) = store.rows.packed(accounts_prefix(entity, link_prefix), [key])
+    (row,) = store.rows.packed(state.accounts_prefix(entity, link_prefix), [key])
     return {} if row is None else _decode(row)
 
 
 def all_accounts(store: State, entity: str, link_prefix: str) -> Iterator[tuple[str, ByField]]:
     """With the keys of their records."""
-    prefix = accounts_prefix(entity, link_prefix)
+    prefix = state.accounts_prefix(entity, link_prefix)
     return ((row.key.removeprefix(prefix), _decode(row.value)) for row in store.bucket.items(prefix))
 
 
@@ -46,7 +41,7 @@ class Accounts:
     """Those of one two-way link.  `route` is one of its flows."""
 
     def __init__(self, route: Route) -> None:
-        self._route, self._prefix = route, accounts_prefix(route.flow.entity, route.link_prefix)
+        self._route, self._prefix = route, state.accounts_prefix(route.flow.entity, route.link_prefix)
 
     def are_kept(self, work: Work) -> bool:
         return bool(self._route.offers) and work.entity(self._route.flow.entity).layout.format >= 2
@@ -56,9 +51,9 @@ class Accounts:
 
     def of(self, work: Work, record: Record) -> ByField:
         """As they are stored, with the changes of this unit of work.  Call `save` after a change."""
-        found = work.accounts.get(row_key := self.row_key(record))
+        found: ByField | None = work.decoded.get(row_key := self.row_key(record))
         if found is None:
-            found = work.accounts[row_key] = work.cached(row_key, _decode) or {}
+            found = work.decoded[row_key] = work.cached(row_key, _decode) or {}
         return found
 
     def save(self, work: Work, record: Record) -> None:
@@ -78,6 +73,13 @@ class Accounts:
             if has_level and (record.merged.exists or not record.merged.version or record.to_merge):
                 self._observe(work, record, link, name)
         return accounts
+
+    def follow_page(self, work: Work, names: Iterable[str]) -> None:
+        """Take the levels that a page of events has brought for these records."""
+        for name in names if self.are_kept(work) else ():
+            record = work.record(self._route.flow.entity, name.partition(":")[2])
+            if any(each.level and not is_counted(record, field) for field, each in self.follow(work, record).items()):
+                record.touch(())  # it may be the opening level of a location that has started from nothing
 
     def _end(self, work: Work, record: Record, name: str) -> None:
         account = self.of(work, record).pop(name)
@@ -124,12 +126,17 @@ class Accounts:
     def move(self, work: Work, record: Record, target: Record) -> None:
         """The record has got another key."""
         accounts = self.of(work, record)
-        work.accounts[self.row_key(record)], work.accounts[self.row_key(target)] = {}, accounts
+        work.decoded[self.row_key(record)], work.decoded[self.row_key(target)] = {}, accounts
         self.save(work, record)
         self.save(work, target)
         for account in accounts.values():
             if account.conflict and (row := work.get(state.OPEN_CONFLICTS + account.conflict)):
                 target.rows[state.OPEN_CONFLICTS + account.conflict] = row | {"key": target.key}
+
+
+def follow_rename(work: Work, route: Route, record: Record, target: Record) -> None:
+    if route.offers:
+        Accounts(route).move(work, record, target)
 
 
 def basis_of(record: Record, link: Link, name: str) -> list[Any]:

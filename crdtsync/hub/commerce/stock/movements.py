@@ -19,7 +19,7 @@ from crdtsync.hub.commerce.stock.accounts import Accounts
 from crdtsync.hub.commerce.stock.documents import Document, DocumentReader, Line, Return
 from crdtsync.hub.commerce.stock.line_locations import LineLocations
 from crdtsync.hub.commerce.stock.line_records import LineRecords, is_deleted
-from crdtsync.hub.commerce.stock.posted import REREADS, Posted, PostedLine
+from crdtsync.hub.commerce.stock.posted import Posted, PostedLine
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Reading
 from crdtsync.hub.kit import expressions
@@ -100,7 +100,7 @@ class MovementReader:
         flow, ref, lines = self._flow, arrival.event.ref, self._lines_of(work, posted)
         wanted = self._wanted(work, document, lines, arrival.time)
         if ref is not None and any(wanted.get(place, _Wanted()).amount != lines[place].amount for place in lines):
-            row_key = f"{REREADS}{flow.system}/{state.digest(flow.name, ref)}"
+            row_key = f"{state.REREADS}{flow.system}/{state.digest(flow.name, ref)}"
             work.late[row_key] = [flow.name, ref, work.clock.unique_id()]
 
     def _post(self, work: Work, row_key: str, document: Document, posted: Posted | None, arrival: Arrival) -> list[str]:

@@ -8,9 +8,6 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from crdtsync.hub.links.edit import Time, Version
-from crdtsync.hub.store import state
-
-REREADS = state.ROOT + "rereads/"  # + system/digest: [flow, reference, request id] of a document to fetch again
 
 
 class PostedLine(Struct, array_like=True):
@@ -48,6 +45,10 @@ class Posted(Struct, array_like=True):
     def of(cls, row: list[Any]) -> Posted:
         version, current, changed_at, lines = row
         return cls(version, current, changed_at, [PostedLine(*line) for line in lines])
+
+    @classmethod
+    def time_of(cls, row: list[Any]) -> float:
+        return cls.of(row).changed_at
 
     def row(self) -> list[Any]:
         return [self.version, self.current, self.changed_at, [line.row() for line in self.lines]]

@@ -45,6 +45,7 @@ class Shopify(Connector):
     Options = settings.Options
     coarse_versions = True
     never_reuses_refs = True
+    is_shop = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)

@@ -118,7 +118,9 @@ class Planner:
 
     def _read(self, routes: list[Route]) -> None:
         sides = [side for side in sides_of(routes) if side.flow.inbound]
-        sides.sort(key=lambda side: not shops.reads_accounts(self._config, side.flow))  # as backfills do
+        sides.sort(
+            key=lambda side: not self._config.extension.traits(self._config, side.flow).is_read_first
+        )  # as backfills do
         for side in sides:
             if self._is_planned(side.route):
                 with self._reporting(side.flow.system, side.flow.name):

@@ -1,15 +1,19 @@
-"""Chooses a flow's mapper.  Lists in documents and a shop's own ids need more than the plain one."""
+"""Chooses what each flow needs of this package: its traits, its mapper and its reader."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from crdtsync.hub.commerce import shops
 from crdtsync.hub.commerce.customers.people import People
 from crdtsync.hub.commerce.orders import readers as documents
 from crdtsync.hub.commerce.orders.elements import ElementMapper
 from crdtsync.hub.commerce.orders.shop_ids import ActionMapper, CustomerMapper, OrderMapper
+from crdtsync.hub.commerce.stock.counts import CountReader
+from crdtsync.hub.commerce.stock.movements import MovementReader
 from crdtsync.hub.config.ids import match_fields
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.extension import Reader, Traits
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.spec import Flow, HubConfig
@@ -45,8 +49,8 @@ def _action_mapper(config: HubConfig, flow: Flow, fields: Fields) -> ActionMappe
     return ActionMapper(flow, fields, shops.ACTIONS[flow.resource], is_order=is_order, is_local=is_local)
 
 
-def further_shape(config: HubConfig, flow: Flow) -> list[object]:
-    """What else belongs to a flow's fingerprint.  It is empty for a flow that release 0.2 could have."""
+def _further_shape(config: HubConfig, flow: Flow) -> list[object]:
+    """It is empty for a flow that release 0.2 could have."""
     if flow.each or flow.lines:
         return [flow.each, flow.lines]
     return [  # its backfill serves them all
@@ -56,6 +60,25 @@ def further_shape(config: HubConfig, flow: Flow) -> list[object]:
     ]
 
 
-def keeps_keys(config: HubConfig, flow: Flow) -> bool:
-    """Whether a record's key means nothing to the system, so that a rename moves nothing there."""
-    return shops.is_action(config, flow) or shops.has_shop_ids(config, flow)
+def traits_of(config: HubConfig, flow: Flow) -> Traits:
+    has_shop_ids = shops.has_shop_ids(config, flow)
+    return Traits(
+        shape=_further_shape(config, flow),
+        has_own_ids=has_shop_ids,
+        keeps_keys=has_shop_ids or shops.is_action(config, flow),
+        # What was typed into a checkout must not replace what an account or a database has.
+        gives_way=shops.reads_buyers(flow),
+        # An order may have another address than its account, and would be taken for somebody else's.
+        is_read_first=flow.inbound and flow.resource == "customers" and has_shop_ids,
+        # Only the log tells a new shipment from an old one.
+        scans_after_log=shops.reads_actions(config, flow),
+    )
+
+
+def reader_for(config: HubConfig, route: Route, routes: Sequence[Route]) -> Reader | None:
+    """`routes` are those of all flows."""
+    if (spec := route.flow.movements) is None:
+        return None
+    if spec.count:
+        return CountReader(route, routes, spec)
+    return MovementReader(route, routes, spec, config.hub.retention.movements)

@@ -1,0 +1,27 @@
+"""Registers orders, shipments, customers and stock levels with the core's extension points."""
+
+from __future__ import annotations
+
+from crdtsync.hub.commerce import flows, shops
+from crdtsync.hub.commerce.actions.shipment_lines import ShipmentLines
+from crdtsync.hub.commerce.customers.pairing import customer_tables
+from crdtsync.hub.commerce.orders import checks, readers
+from crdtsync.hub.commerce.orders.stage import Documents
+from crdtsync.hub.commerce.stock.accounts import follow_rename
+from crdtsync.hub.commerce.stock.posted import Posted
+from crdtsync.hub.extension import Extension
+
+COMMERCE = Extension(
+    flow_defaults=shops.with_defaults,
+    complete=readers.settle_element_flows,
+    problems=checks.problems,
+    traits=flows.traits_of,
+    mapper=flows.mapper_for,
+    reader=flows.reader_for,
+    page_reader=Documents,
+    record_follower=ShipmentLines,
+    follow_rename=follow_rename,
+    posted_at=Posted.time_of,
+    paired_entities=shops.paired_entities,
+    row_matchers=customer_tables,
+)

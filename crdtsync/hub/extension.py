@@ -1,0 +1,95 @@
+"""The points at which a feature extends the hub's core.  `commerce/` uses them, and the core does not import it.
+
+Every `HubConfig` has an `Extension`, and each stage asks it for what a flow needs beyond the plain behaviour.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from contextlib import AbstractContextManager
+
+    from crdtsync.hub.config.ids import Findings
+    from crdtsync.hub.config.routes import Route
+    from crdtsync.hub.connector import Event, Result, Write
+    from crdtsync.hub.core.pages import Arrival, Finding, Reading
+    from crdtsync.hub.ids.pairs import Pairs
+    from crdtsync.hub.mapping.fields import Fields
+    from crdtsync.hub.mapping.mapper import Mapper
+    from crdtsync.hub.records.record import Record
+    from crdtsync.hub.records.work import Work
+    from crdtsync.hub.spec import Flow, HubConfig
+    from crdtsync.hub.store.state import State
+
+
+class Traits(NamedTuple):
+    """How the core has to treat a flow."""
+
+    shape: list[object]  # what else belongs to its fingerprint
+    has_own_ids: bool  # its mapper translates the system's ids, so `ids/` leaves it alone
+    keeps_keys: bool  # a record's key means nothing to the system, so a rename moves nothing there
+    gives_way: bool  # of equal edits, those of the other flows win
+    is_read_first: bool  # its backfill comes before the others of its system
+    scans_after_log: bool  # the system's log has to bring a row before a backfill does
+
+
+class Reader(Protocol):
+    """Finds the edits in the readings of one flow."""
+
+    def take(self, work: Work, reading: Reading) -> Finding: ...
+
+
+class PageReader(Protocol):
+    """Sees each page of one system's events after the flows' readers have, under the pipeline's lock."""
+
+    flows: set[str]  # those that it maps itself
+
+    def page_size(self, events: Sequence[Event], usual: int) -> int: ...
+
+    def finish(self, work: Work, arrivals: Sequence[Arrival], findings: list[Finding]) -> list[Finding]:
+        """Returns all findings, in the order of the arrivals."""
+
+
+class RecordFollower(Protocol):
+    """Sees each unit of work between its merge and its commit."""
+
+    entities: set[str]  # whose records it reads, so that they are never settled
+
+    def note(self, work: Work) -> None: ...
+
+
+class RowMatcher(Protocol):
+    """Recognises the rows of one table with local ids as records that came from elsewhere."""
+
+    def meet(
+        self, events: Sequence[Event], locked: Callable[[], AbstractContextManager[None]], *, is_log: bool
+    ) -> None:
+        """Pair the rows of events that do not have the hub's keys yet.  `locked` is a transaction that may do so."""
+
+    def find_rows(self, writes: Sequence[Write]) -> tuple[dict[str, int], dict[str, Result]]:
+        """For the new records that are not to be inserted: by key, the ids of their rows, and the results of others."""
+
+    def substitutes(self, keys: set[str]) -> dict[str, int]:
+        """The ids to which references point in place of records that can get no row."""
+
+
+@dataclass(frozen=True)
+class Extension:
+    # -- loading a file
+    flow_defaults: Callable[[HubConfig, Mapping[str, Any]], dict[str, Any]]  # for a `[[flows]]` table
+    complete: Callable[[HubConfig], None]  # once all flows are read
+    problems: Callable[[HubConfig], Findings]  # of a file that has no others
+    traits: Callable[[HubConfig, Flow], Traits]
+    # -- from an event to a record
+    mapper: Callable[[HubConfig, Flow, Mapping[str, Fields], State | None], Mapper]  # the `Fields` are by entity
+    reader: Callable[[HubConfig, Route, Sequence[Route]], Reader | None]  # None: the flow reads records
+    page_reader: Callable[[HubConfig, Sequence[Route], Mapping[str, Reader]], PageReader]  # for a system's routes
+    record_follower: Callable[[HubConfig], RecordFollower]
+    follow_rename: Callable[[Work, Route, Record, Record], None]  # a link has moved from one record to the other
+    posted_at: Callable[[Any], float]  # of a row under `state.DOCUMENTS`, for retention
+    # -- local ids
+    paired_entities: Callable[[HubConfig], set[str]]  # whose tables need pairs even if they are only read
+    row_matchers: Callable[[HubConfig, State], dict[str, Callable[[Pairs], RowMatcher]]]  # by entity
