@@ -7,12 +7,12 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.hub import Event
-from crdtsync.hub.commerce.stock.posted import REREADS
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.logs import queues
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import REREADS
 from tests.hub.helpers import flow, ready, rows, until
 from tests.hub.stock.shop import Shop, Webshop
 
