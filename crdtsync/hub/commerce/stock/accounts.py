@@ -18,7 +18,7 @@ from crdtsync.hub.records.ledger_reads import is_counted
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import codec, state
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import State, accounts_prefix
 
 SETTLING_SECONDS = 3  # after its time, a level that is read has stopped changing under that time
 
@@ -27,13 +27,13 @@ _decode = codec.decoder(ByField)
 
 
 def stored_accounts(store: State, entity: str, link_prefix: str, key: str) -> ByField:
-    (row,) = store.rows.packed(state.accounts_prefix(entity, link_prefix), [key])
+    (row,) = store.rows.packed(accounts_prefix(entity, link_prefix), [key])
     return {} if row is None else _decode(row)
 
 
 def all_accounts(store: State, entity: str, link_prefix: str) -> Iterator[tuple[str, ByField]]:
     """With the keys of their records."""
-    prefix = state.accounts_prefix(entity, link_prefix)
+    prefix = accounts_prefix(entity, link_prefix)
     return ((row.key.removeprefix(prefix), _decode(row.value)) for row in store.bucket.items(prefix))
 
 
@@ -41,7 +41,7 @@ class Accounts:
     """Those of one two-way link.  `route` is one of its flows."""
 
     def __init__(self, route: Route) -> None:
-        self._route, self._prefix = route, state.accounts_prefix(route.flow.entity, route.link_prefix)
+        self._route, self._prefix = route, accounts_prefix(route.flow.entity, route.link_prefix)
 
     def are_kept(self, work: Work) -> bool:
         return bool(self._route.offers) and work.entity(self._route.flow.entity).layout.format >= 2
