@@ -189,7 +189,7 @@ def _build(
     try:
         for each in workers:
             _load_partitions(store, each, progress)
-        _assign_cluster(store, header.cluster, new_cluster)
+        assign_cluster(store, header.cluster, new_cluster)
         if header.edge_lease_ms:
             _await_edge_nodes(store, header.edge_lease_ms)
         rows = sum(bucket.count() for bucket in store.core.named.values())
@@ -208,14 +208,19 @@ def open_loaded(chain: Chain, path: Path, config: Config, progress: Progress | N
     """Create a store in an empty directory and load the chain into it. The store belongs to no cluster yet."""
     store = Store.open(path, config)
     try:
-        for backup in chain.backups:
-            with backup:
-                load(store, backup, progress)
-        _check_digests(store, chain.last)
+        load_chain(store, chain, progress)
     except BaseException:
         store.close()
         raise
     return store
+
+
+def load_chain(store: Store, chain: Chain, progress: Progress | None) -> None:
+    """Load the chain into an empty store that is not in use."""
+    for backup in chain.backups:
+        with backup:
+            load(store, backup, progress)
+    _check_digests(store, chain.last)
 
 
 def _load_partitions(store: Store, chain: Chain, progress: Progress | None) -> None:
@@ -266,7 +271,7 @@ def _await_edge_nodes(store: Store, lease_ms: int) -> None:
         raise DiskFull("The lease for the edge nodes of the backup could not be written.")
 
 
-def _assign_cluster(store: Store, cluster: int, new_cluster: bool) -> None:
+def assign_cluster(store: Store, cluster: int, new_cluster: bool) -> None:
     """Make the store a joining node of its old cluster, or the first member of a new one."""
     store.identity.publish(restored_id(cluster, store.core.random.getrandbits(32)) if new_cluster else cluster)
     state = MEMBER if new_cluster else JOINING

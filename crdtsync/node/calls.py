@@ -30,7 +30,7 @@ from crdtsync.rows import keys
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
-    from crdtsync.support.threads import ThreadPool
+    from crdtsync.node.machine import Machine, Pool
     from crdtsync.transport.base import Call, CallTransport, Reply
 
 log = logging.getLogger("crdtsync.node")
@@ -77,24 +77,23 @@ class Answering:
 class Calls:
     """Both ends of one node's calls. Thread-safe."""
 
-    def __init__(self, local: LocalReplica, transport: object | None) -> None:
+    def __init__(self, local: LocalReplica, transport: object | None, machine: Machine) -> None:
         """`transport` is None on a node without a network."""
         self._local, self._store = local, local.store
         self._bytes_max = min(BODY_BYTES_MAX, local.config.message_bytes_max)
         self._handlers: dict[str, Answering] = {}
         self._lock = threading.Lock()
         self._pending = self._pending_bytes = 0
-        self._pool: ThreadPool | None = None
+        self._pool: Pool | None = None
         self._transport: CallTransport | None = None
         if transport is not None and not local.config.is_edge:
-            self._attach(transport)
+            self._attach(transport, machine)
 
-    def _attach(self, transport: object) -> None:
-        from crdtsync.support.threads import ThreadPool
+    def _attach(self, transport: object, machine: Machine) -> None:
         from crdtsync.transport.base import CallTransport
 
         if isinstance(transport, CallTransport):
-            self._pool, self._transport = ThreadPool(THREADS, "crdtsync-call"), transport
+            self._pool, self._transport = machine.pool(THREADS, "crdtsync-call"), transport
             transport.answerer = self._start_answer
 
     def close(self) -> None:

@@ -78,8 +78,15 @@ class Shortcut(NamedTuple):
 class EngineLoop:
     """One engine with its thread and inbox. Implements TransportEvents."""
 
-    def __init__(self, transport: Transport, counters: Counter[str]) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        counters: Counter[str],
+        monotonic: Callable[[], float] = time.monotonic,
+        now_ms: Callable[[], int] = wall_ms,
+    ) -> None:
         self._transport, self._counters = transport, counters
+        self._monotonic, self._now_ms = monotonic, now_ms
         self._engine: Engine | EdgeEngine
         self._driver: Driver
         self._inbox: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
@@ -147,7 +154,7 @@ class EngineLoop:
         started never will. One that has started continues, and the WaitTimeout says so.
         """
         if threading.current_thread() is self._thread:
-            return run(time.monotonic(), wall_ms())
+            return run(self._monotonic(), self._now_ms())
         pending = PendingCall(run)
         if self._stopping:
             raise Closed("The node has been closed.")
@@ -213,7 +220,7 @@ class EngineLoop:
             self._inbox.put((self._local,))
 
     def _push_if_light(self, engine: Engine) -> bool:
-        now = time.monotonic()
+        now = self._monotonic()
         engine.local(now)
         self._light = engine.push_is_light()
         if self._light:
@@ -226,7 +233,7 @@ class EngineLoop:
         if not engine.is_light(link, message):
             return False
         self._kicked = False
-        engine.receive(link, message, time.monotonic(), wall_ms())
+        engine.receive(link, message, self._monotonic(), self._now_ms())
         return True
 
     def _run_directly(self, step: Callable[..., bool], *arguments: Any) -> bool:
@@ -312,18 +319,22 @@ class EngineLoop:
         """
         wakeup = self._wakeup
         try:
-            event = self._inbox.get(timeout=None if wakeup is None else max(0.0, wakeup - time.monotonic()))
+            event = self._inbox.get(timeout=None if wakeup is None else max(0.0, wakeup - self._monotonic()))
         except queue.Empty:
             event = ()
+        self._take_turn(event, wakeup)
+
+    def _take_turn(self, event: tuple[Any, ...], wakeup: float | None) -> None:
+        """Handle the event, if there is one, and those behind it. Tick if that is due, and apply the effects."""
         with self._turn:
             self._wakeup = IMMEDIATELY  # if this round fails, the next one ticks immediately
             try:
                 if event:
                     self._handle_events(event)
                     wakeup = self._engine.next_wakeup()
-                if wakeup is not None and time.monotonic() >= wakeup:
+                if wakeup is not None and self._monotonic() >= wakeup:
                     self._kicked = False  # before the tick, whose push may miss later writes
-                    self._engine.tick(time.monotonic(), wall_ms())
+                    self._engine.tick(self._monotonic(), self._now_ms())
                     wakeup = self._engine.next_wakeup()
                 self._wakeup = wakeup
             finally:  # effects produced before an error are still applied
@@ -347,20 +358,20 @@ class EngineLoop:
         self._stopping = True
 
     def _local(self) -> None:
-        self._engine.local(time.monotonic())
+        self._engine.local(self._monotonic())
         self._light = self._shortcut is not None and self._shortcut.engine.push_is_light()
 
     def _run_call(self, pending: PendingCall) -> None:
         if not pending.claim():
             return  # the caller has cancelled it
         try:
-            pending.outcome.put((pending.run(time.monotonic(), wall_ms()), None))
+            pending.outcome.put((pending.run(self._monotonic(), self._now_ms()), None))
         except BaseException as error:
             pending.outcome.put((None, error))
 
     def _link_up(self, link: int, address: str, outgoing: bool, node: str, edge_role: str | None) -> None:
         self._kicked = False
-        self._engine.link_up(link, address, outgoing, time.monotonic(), node, edge_role)
+        self._engine.link_up(link, address, outgoing, self._monotonic(), node, edge_role)
 
     def _message(self, link: int, message: Message) -> None:
         with self._links:
@@ -371,17 +382,17 @@ class EngineLoop:
         if resume:
             self._transport.resume(link)
         self._kicked = False
-        self._engine.receive(link, message, time.monotonic(), wall_ms())
+        self._engine.receive(link, message, self._monotonic(), self._now_ms())
 
     def _link_down(self, link: int, reason: str) -> None:
         with self._links:
             self._waiting.pop(link, None)
             self._paused.discard(link)
-        self._engine.link_down(link, time.monotonic())
+        self._engine.link_down(link, self._monotonic())
 
     def _resolved(self, name: str, addresses: tuple[str, ...]) -> None:
-        self._engine.resolved(name, addresses, time.monotonic())
+        self._engine.resolved(name, addresses, self._monotonic())
 
     def _connect_failed(self, address: str, reason: str) -> None:
         log.debug("no link to %s: %s", address, reason)
-        self._engine.connect_failed(address, time.monotonic())
+        self._engine.connect_failed(address, self._monotonic())

@@ -13,7 +13,6 @@ from __future__ import annotations
 import heapq
 import logging
 import math
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -74,6 +73,7 @@ class Escrow:
 
     def __init__(self, local: Replica, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
+        self._monotonic = local.clock.monotonic
         self._agendas: WeakKeyDictionary[Bucket, Agenda] = WeakKeyDictionary()
         self._kept: Sequence[str] | None = None  # while buckets are given up: the patterns of those that stay
         self._rescued: tuple[list[str], set[tuple[str, bytes]]] = [], set()  # rescue files, and the counters in them
@@ -107,7 +107,7 @@ class Escrow:
             yield
         except RightsElsewhere as error:
             if error.amount >= agenda.needs.get(place.prefix, (0, 0))[0]:
-                agenda.needs[place.prefix] = error.amount, time.monotonic()
+                agenda.needs[place.prefix] = error.amount, self._monotonic()
             self._schedule(agenda, place.prefix)
             raise
         if verb is bounded.RESERVE or verb is bounded.DECREMENT:
@@ -174,7 +174,7 @@ class Escrow:
             cluster, timers = self._cluster(bucket.name), self._timers(bucket, agenda)
             self._walk(bucket, agenda, cluster)
             for prefix, (_, tried) in list(agenda.needs.items()):
-                if tried + WITHDRAW_AFTER < time.monotonic():
+                if tried + WITHDRAW_AFTER < self._monotonic():
                     del agenda.needs[prefix]
                     agenda.dirty[prefix] = None
         if agenda.dirty or (timers and timers[0][0] <= self._store.core.hybrid.now_us()):
@@ -210,11 +210,11 @@ class Escrow:
         members_changed = agenda.walked is None or agenda.walked[0] != cluster
         if members_changed or (agenda.cursor is None and agenda.walked != (cluster, bucket.clock)):
             agenda.cursor, agenda.fast, agenda.walked = b"", members_changed, (cluster, dict(bucket.clock))
-        if agenda.cursor is not None and not agenda.dirty and (agenda.fast or time.monotonic() >= agenda.next_step):
+        if agenda.cursor is not None and not agenda.dirty and (agenda.fast or self._monotonic() >= agenda.next_step):
             found = list(islice(_counters(bucket, agenda.cursor), PER_TRANSACTION))
             agenda.dirty.update(dict.fromkeys(found))
             agenda.cursor = found[-1] if len(found) == PER_TRANSACTION else None
-            agenda.next_step = time.monotonic() + SLOW_WALK
+            agenda.next_step = self._monotonic() + SLOW_WALK
 
     def _work(self, txn: Txn, bucket: Bucket, agenda: Agenda, cluster: Cluster) -> None:
         self._local.check_membership()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -14,6 +13,7 @@ from crdtsync.replication.peers import LEFT, SUPERSEDED
 
 if TYPE_CHECKING:
     from crdtsync.config import Config
+    from crdtsync.node.machine import Machine
     from crdtsync.node.rounds import EdgeRounds, MemberRounds, RoundState
 
 POLL_INTERVAL = 0.01  # s between two looks at a round
@@ -30,6 +30,7 @@ class Link(Protocol):
     """The part of `Network` that an exchange uses."""
 
     state: str
+    machine: Machine
     refusals: list[dict[str, Any]]
     rounds: EdgeRounds | MemberRounds
 
@@ -59,7 +60,7 @@ class Exchange:
 
     def run(self, progress: Callable[[SyncProgress], object] | None) -> SyncProgress:
         """Wait until the round is complete. Raises Offline, WaitTimeout, and the error of a final refusal."""
-        began = moved = time.monotonic()
+        began = moved = self._network.machine.clock.monotonic()
         shown: SyncProgress | None = None
         while True:
             before = self._state
@@ -67,7 +68,7 @@ class Exchange:
                 self._state = self._network.call(self._poll, ENGINE_WAIT)
             except WaitTimeout:
                 before = None
-            report, now = self._report(), time.monotonic()
+            report, now = self._report(), self._network.machine.clock.monotonic()
             if progress is not None and report != shown:
                 progress(shown := report)
             if report.done:
@@ -78,7 +79,7 @@ class Exchange:
             if now >= left:
                 waited = max(self._config.join_timeout, math.floor(now - began))
                 raise self._timed_out(report, waited if self._timeout is None else self._timeout)
-            time.sleep(POLL_INTERVAL)
+            self._network.machine.sleep(POLL_INTERVAL)
 
     def _poll(self, now: float, wall_ms: int) -> RoundState:
         if self._look is None:

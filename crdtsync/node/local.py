@@ -29,6 +29,7 @@ from crdtsync.rows.keys import Place, check_bucket
 from crdtsync.rows.txn import ROW_BYTES, Txn
 from crdtsync.storage.deadlines import Unexpired
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request, WriteOutcome
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 if TYPE_CHECKING:
     from crdtsync.replication.engine import Engine
@@ -46,9 +47,10 @@ class LocalReplica:
 
     outcome = WriteOutcome  # for the batches that `fast_exit` applies
 
-    def __init__(self, store: Store, config: Config, directory: str | None = None) -> None:
+    def __init__(self, store: Store, config: Config, directory: str | None = None, clock: Clock = SYSTEM_CLOCK) -> None:
         self.store = store
         self.config = config
+        self.clock = clock
         self.batch_bytes_max = config.cluster.batch_bytes_max
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from crdtsync.errors import CrdtsyncError
@@ -45,12 +45,12 @@ class Alarm:
 
     def __init__(self) -> None:
         self.rung = threading.Event()
-        self.start: list[threading.Thread] = []  # the thread, until the first ring starts it
+        self.start: list[Callable[[], None]] = []  # starts the thread; the first ring takes it
 
     def ring(self) -> None:
         """Request a round soon. Needs the store lock."""
         if self.start:
-            self.start.pop().start()
+            self.start.pop()()
         if not self.rung.is_set():
             self.rung.set()
 
@@ -67,7 +67,7 @@ class Maintenance:
     def start(self) -> None:
         """Start observing system rows, and start the thread if there is work already."""
         with self._store.lock:
-            self._alarm.start.append(self._thread)
+            self._alarm.start.append(self._start_rounds)
             self._store.buckets.on_system = self._note
             needed = [job.needed(bucket) for job in self._jobs for bucket in self._store.core.numbered.values()]
             if any(needed):
@@ -86,12 +86,19 @@ class Maintenance:
         if self._thread.ident is not None:
             self._thread.join()
 
+    def _start_rounds(self) -> None:
+        self._thread.start()
+
     def _run(self) -> None:
         while not self._stopped.wait(ROUND_MIN):
-            self._alarm.rung.clear()
-            wait = min([ROUND_MAX, *(self._run_job(job) for job in self._jobs)])
+            wait = self._round()
             if not self._stopped.is_set():
                 self._alarm.rung.wait(wait)
+
+    def _round(self) -> float:
+        """Run every job once, and return the seconds until the next round."""
+        self._alarm.rung.clear()
+        return min([ROUND_MAX, *(self._run_job(job) for job in self._jobs)])
 
     def _run_job(self, job: Job) -> float:
         engine, wait = self._local.engine, ROUND_MAX

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import logging
 import random
-import secrets
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
@@ -29,12 +27,12 @@ from crdtsync.errors import (
     QuorumMissing,
     WaitTimeout,
 )
-from crdtsync.kernels import wall_ms
 from crdtsync.node import role
 from crdtsync.node.calls import Calls
-from crdtsync.node.engine_thread import EngineLoop, Shortcut
+from crdtsync.node.engine_thread import Shortcut
 from crdtsync.node.exchange import Exchange, SyncProgress
 from crdtsync.node.local import LocalReplica
+from crdtsync.node.machine import Machine
 from crdtsync.node.rounds import EdgeRounds, MemberRounds
 from crdtsync.node.sessions import Sessions
 from crdtsync.replication import peers as states
@@ -70,9 +68,10 @@ class Network:
         sessions: Sessions,
         transport: Callable[[Config], Transport] | None,
         tls: TlsFiles | None,
+        machine: Machine,
     ) -> None:
         self._local, self._store, self._sessions, self._config = local, local.store, sessions, local.config
-        self.tls = tls
+        self.tls, self.machine, self._clock = tls, machine, machine.clock
         self._state_lock = threading.RLock()  # acquired directly: ^C in Condition.__enter__ would leave it held
         self._state_changed = threading.Condition(self._state_lock)
         self.state = states.MEMBER
@@ -84,8 +83,8 @@ class Network:
         self.first_sync = self._config.is_edge and not role.read(self._store).synced  # `start` waits for it
         self._networked = bool(self._config.listen) or self._config.is_edge
         self._transport = self._make_transport(transport)
-        self.calls = Calls(local, self._transport if self._networked else None)
-        self._loop = EngineLoop(self._transport, self._store.counters)
+        self.calls = Calls(local, self._transport if self._networked else None, machine)
+        self._loop = machine.engine_loop(self._transport, self._store)
         self._engine: Engine | None = None
         self._snapshot: dict[str, Any] = {}  # the engine's part of the last status
         self._snapshot_at = 0.0  # its monotonic time
@@ -152,14 +151,15 @@ class Network:
 
     def _make_engine(self) -> Engine:
         """Create the engine of this node's role. An edge node's has all of Engine's methods that apply to it."""
-        store, config, rng = self._store, self._config, random.Random(secrets.randbits(128))
+        store, config, rng = self._store, self._config, random.Random(self._clock.random.getrandbits(128))
+        now, wall = self._clock.monotonic(), store.core.now_ms()
         if config.is_edge:
             from crdtsync.replication.edge.engine import EdgeEngine
 
-            edge = EdgeEngine(store, config, rng, time.monotonic(), wall_ms())
+            edge = EdgeEngine(store, config, rng, now, wall)
             self.rounds = EdgeRounds(edge)
             return cast("Engine", edge)
-        engine = Engine(store, config, rng, time.monotonic(), wall_ms(), config.advertise or self._transport.address)
+        engine = Engine(store, config, rng, now, wall, config.advertise or self._transport.address)
         self.rounds, self.bootstrap = MemberRounds(engine), engine.founding.report()
         return engine
 
@@ -241,7 +241,7 @@ class Network:
 
     def _should_log(self, refusal: dict[str, Any]) -> bool:
         """Return whether to log a refusal. Refused nodes retry constantly, from changing ports, so this rate-limits."""
-        kind, now = (refusal["address"].rpartition(":")[0], refusal["code"]), time.monotonic()
+        kind, now = (refusal["address"].rpartition(":")[0], refusal["code"]), self._clock.monotonic()
         if now - self._logged_at.get(kind, -REFUSAL_INTERVAL) < REFUSAL_INTERVAL:
             return False
         self._logged_at = {kind: at for kind, at in self._logged_at.items() if now - at < REFUSAL_INTERVAL}
@@ -302,7 +302,7 @@ class Network:
     def staleness(self, bucket: str) -> float | None:
         """Return the seconds since a bucket was last known to be current, or None."""
         if self._config.is_edge:
-            return self.rounds.staleness(bucket, time.monotonic(), wall_ms())
+            return self.rounds.staleness(bucket, self._clock.monotonic(), self._store.core.now_ms())
         return cast("float | None", self._ask(lambda engine, now, wall: self.rounds.staleness(bucket, now, wall)))
 
     def set_buckets(self, patterns: Sequence[str], force: bool, timeout: float | None) -> None:
@@ -353,12 +353,12 @@ class Network:
         """
         try:
             self._snapshot = self._call(lambda engine, now, wall: engine.status(), timeout)
-            self._snapshot_at = time.monotonic()
+            self._snapshot_at = self._clock.monotonic()
         except WaitTimeout as error:
             if not self._snapshot:
                 raise self._local.refused(error) from None
             log.warning("%s: the engine is busy; reporting its previous status", self._store.node)
-        age = time.monotonic() - self._snapshot_at
+        age = self._clock.monotonic() - self._snapshot_at
         return {
             "engine": dict(self._snapshot), "engine_age": age, "queues": self._loop.queues(),
             "transport": self._transport.stats(),
@@ -387,7 +387,7 @@ class Network:
         """
         self._store.core.check_not_reentrant()  # as in `_call`
         with self._state_lock:
-            self._state_changed.wait_for(lambda: holds() or self._stopped, timeout)
+            self.machine.wait_for(self._state_changed, lambda: holds() or self._stopped, timeout)
             if self._stopped and not holds():
                 text = "The node was closed before the operation finished."
                 raise self._local.refused(Closed(text, changed="Its outcome is unknown."))
@@ -403,7 +403,7 @@ class Network:
         before, self._incompatible = self.refusals, None
         fresh: list[str] = self._ask(lambda engine, now, wall: engine.join(addresses, now))
         seconds = self._config.join_timeout if timeout is None else timeout
-        deadline = time.monotonic() + seconds
+        deadline = self._clock.monotonic() + seconds
         while not self._joined(addresses):
             self._local.check()
             if self.state == states.MEMBER and self._in_other_cluster(addresses, before):
@@ -411,9 +411,9 @@ class Network:
                 text = f"This node belongs to another cluster than {', '.join(addresses)}."
                 raise self._local.refused(ClusterMismatch(text))
             self._give_up_if_incompatible(fresh)
-            if time.monotonic() >= deadline:
+            if self._clock.monotonic() >= deadline:
                 raise self._local.refused(self._join_timed_out(addresses, fresh, seconds))
-            time.sleep(JOIN_POLL_INTERVAL)
+            self.machine.sleep(JOIN_POLL_INTERVAL)
         return self.state
 
     def _give_up_if_incompatible(self, fresh: list[str]) -> None:
@@ -502,13 +502,13 @@ class Network:
                 self._drain()
 
     def _drain(self) -> None:
-        deadline = time.monotonic() + self._config.close_timeout
+        deadline = self._clock.monotonic() + self._config.close_timeout
         try:
             if self._config.is_edge and self.rounds.pending(None):
                 self._dial_once(deadline)
             self._call(lambda engine, now, wall: engine.close(now))
-            while time.monotonic() < deadline and not self._call(lambda engine, now, wall: engine.drained()):
-                time.sleep(0.005)
+            while self._clock.monotonic() < deadline and not self._call(lambda engine, now, wall: engine.drained()):
+                self.machine.sleep(0.005)
             self._call(lambda engine, now, wall: engine.bye(now))
             if self._config.is_edge and (pending := self.rounds.pending(None)):
                 lost = isinstance(self._store.core.disk, MemoryDisk)
@@ -529,9 +529,9 @@ class Network:
         if not self.rounds.online():
             self.call(lambda now, wall: self.rounds.begin(now))
         while not self.rounds.online() and failures() < limit and self.refusals is refusals:
-            if time.monotonic() >= deadline:
+            if self._clock.monotonic() >= deadline:
                 return
-            time.sleep(JOIN_POLL_INTERVAL)
+            self.machine.sleep(JOIN_POLL_INTERVAL)
 
     def _mark_stopped(self) -> None:
         with self._state_lock:

@@ -27,8 +27,9 @@ from crdtsync.node.health import Health, Workers, health
 from crdtsync.node.ignored_batch import IgnoredBatch
 from crdtsync.node.light.upkeep import UploadUpkeep
 from crdtsync.node.local import LocalReplica
+from crdtsync.node.machine import THIS_MACHINE, Machine
 from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
-from crdtsync.node.maintenance import Job, Maintenance
+from crdtsync.node.maintenance import Job
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
@@ -39,7 +40,6 @@ from crdtsync.query.request import Parameters, Request
 from crdtsync.query.results import Rows
 from crdtsync.rows import keys
 from crdtsync.settings.keywords import OpenSettings
-from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 if TYPE_CHECKING:
     from crdtsync.backup.content import Summary
@@ -85,23 +85,23 @@ class Node(TypedAccessors, BulkCalls):
         on_open: Callable[[Node], object] = lambda node: None,
         while_waiting: Callable[[Node], AbstractContextManager[object]] = nullcontext,
         progress: Callable[[SyncProgress], object] | None = None,
-        time_source: Clock = SYSTEM_CLOCK,
+        machine: Machine = THIS_MACHINE,
     ) -> None:
         """`on_open` is called with the node once its store is open, before it waits to join a cluster.
 
         The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, if there is one.
-        `progress` follows an edge node's first copy, as in `sync_now`. `time_source` is the clock of its hub.
+        `progress` follows an edge node's first copy, as in `sync_now`. Only the simulator passes a `machine`.
         """
-        self.time_source = time_source
+        self._machine, self.time_source = machine, machine.clock
         if config.name:
             keys.check_name(config.name, "A node name", keys.BUCKET_MAX)
         self.tls = load_tls(config, path)
         self.config = config = named(config, self.tls)
         self._closing = threading.RLock()  # reentrant: a signal handler may call close() during close()
         self._closed = False
-        self._resources = open_store(path, config)
+        self._resources = open_store(path, config, machine)
         self._store = self._resources.store
-        self.local = LocalReplica(self._store, config, self._resources.path)
+        self.local = LocalReplica(self._store, config, self._resources.path, machine.clock)
         self.notifier, self.sessions = self.local.notifier, self.local.sessions
         self.queries = self.local.queries
         self._buckets: dict[str, Bucket] = {}
@@ -112,7 +112,7 @@ class Node(TypedAccessors, BulkCalls):
         jobs: list[Job] = [] if config.is_edge else [Reaper(self.local, alarm), self.local.escrow]
         if not config.is_edge:
             jobs.append(UploadUpkeep(self.local, alarm))
-        self._maintenance = Maintenance(self.local, alarm, jobs)
+        self._maintenance = machine.maintenance(self.local, alarm, jobs)
         self._aio: AioNode | None = None
         self._rescue = Rescue(self.local)
         self.attached: list[Attached] = []
@@ -140,7 +140,7 @@ class Node(TypedAccessors, BulkCalls):
     ) -> None:
         from crdtsync.node.network import Network
 
-        self._network = Network(self.local, self.sessions, transport, self.tls)
+        self._network = Network(self.local, self.sessions, transport, self.tls, self._machine)
         self._network.start(while_waiting, progress)
 
     # -- identity

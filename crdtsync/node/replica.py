@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from crdtsync.replication.engine import Engine
     from crdtsync.storage.store import Store
     from crdtsync.storage.txn import Txn as StoreTxn
+    from crdtsync.support.clock import Clock
 
 T = TypeVar("T")
 
@@ -21,6 +22,7 @@ class Replica(Protocol):
 
     store: Store
     config: Config
+    clock: Clock
     engine: Engine | None
     holdings: Holdings
     write_refusal: Callable[[], CrdtsyncError] | None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,7 +12,7 @@ from crdtsync.config import Config
 from crdtsync.errors import CertificateError, ConfigError
 from crdtsync.membership.workers import parent_of
 from crdtsync.node import role
-from crdtsync.storage.background import Background
+from crdtsync.node.machine import Machine
 from crdtsync.storage.store import Store
 from crdtsync.support.portable import patched_by_gevent
 
@@ -24,10 +23,10 @@ if TYPE_CHECKING:
 class Resources:
     """An open store with its flusher and checkpointer."""
 
-    def __init__(self, store: Store, path: str | None) -> None:
+    def __init__(self, store: Store, path: str | None, machine: Machine) -> None:
         self.store, self.path = store, path
-        self.since = time.monotonic()
-        self.background = Background(store)
+        self.since = machine.clock.monotonic()
+        self.background = machine.store_upkeep(store)
 
     def close(self) -> None:
         """Stop the threads, flush everything to disk, and release the directory."""
@@ -35,20 +34,20 @@ class Resources:
         self.store.close()
 
 
-def open_store(path: str | os.PathLike[str] | None, config: Config) -> Resources:
+def open_store(path: str | os.PathLike[str] | None, config: Config, machine: Machine) -> Resources:
     """Open or create the store and start its threads. Raises ConfigError and the errors of Store.open."""
     if patched_by_gevent("queue") and not patched_by_gevent("threading"):
         raise ConfigError(
             "gevent has patched `queue` but not `threading`, so the node's threads could not wake each other.",
             hint="Use patch_all(thread=False, queue=False).",
         )
-    store = Store.open(path, config)
+    store = machine.open_store(path, config)
     try:
         role.claim(store, config)
     except BaseException:
         store.close()
         raise
-    resources = Resources(store, None if path is None else str(Path(path).absolute()))
+    resources = Resources(store, None if path is None else str(Path(path).absolute()), machine)
     resources.background.start()
     return resources
 

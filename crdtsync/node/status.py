@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
@@ -46,7 +45,7 @@ def status(
         "address": network.address,
         "path": resources.path,
         "start": store.identity.start,
-        "up_seconds": round(time.monotonic() - resources.since, 3),
+        "up_seconds": round(local.clock.monotonic() - resources.since, 3),
         "durability": local.config.durability,
         "members": engine["members"],
         "peers": engine["peers"],

@@ -88,6 +88,7 @@ class Core:
         self._snapshot: Snapshot | None = None
         self._tentative_actors: list[int] = []  # have an index while one delta is applied, but are not logged yet
         self._yielded_at = 0.0
+        self.has_one_thread = False  # as in a simulator, where no other thread can be waiting for the lock
 
     # -- locking
 
@@ -111,7 +112,7 @@ class Core:
         The lock is not fair: without a sleep, the thread that released it takes it again before a waiting writer has
         woken up. Very short slices share one sleep.
         """
-        if time.monotonic() > self._yielded_at + YIELD_EVERY:
+        if time.monotonic() > self._yielded_at + YIELD_EVERY and not self.has_one_thread:
             time.sleep(YIELD_FOR)
             self._yielded_at = time.monotonic()
 

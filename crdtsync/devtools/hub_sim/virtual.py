@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from contextlib import suppress
 
+from crdtsync.errors import Closed
 from crdtsync.hub.tasks.steps import Task
 from crdtsync.support.clock import Clock
 
@@ -60,6 +62,19 @@ class VirtualTime:
     def join(self, task: Task, timeout: float) -> None:
         self.run_until(lambda: task.has_ended, timeout)
 
+    def abandon(self, clock: Clock) -> None:
+        """End the tasks of a process that has died.  One that is within a step ends after it."""
+        for task in [task for task in self._due if task.clock is clock]:
+            task.has_ended = True
+            if task not in self.running:
+                self.remove(task)
+
+    def remove(self, task: Task) -> None:
+        """End a task that is not within a step."""
+        if self._due.pop(task, None) is not None:
+            with suppress(Closed):  # from a `finally` block that calls the dead node
+                task.abandon()
+
     @property
     def tasks(self) -> list[Task]:
         return list(self._due)
@@ -106,8 +121,8 @@ class VirtualTime:
             self.running.pop()
             self.steps += 1
             self.now += self._random.random() * STEP_SECONDS
-            if seconds is None:
-                del self._due[task]
+            if seconds is None or task.has_ended:
+                self.remove(task)
             else:
                 self._due[task] = min(self._due[task], self.now + self._slept + seconds)
             self._slept = slept_before

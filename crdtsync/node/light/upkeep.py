@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
@@ -59,6 +58,7 @@ class UploadUpkeep:
 
     def __init__(self, local: LocalReplica, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
+        self._monotonic = local.clock.monotonic
         self._work: dict[str, Work] = {}
 
     def _work_of(self, bucket: Bucket) -> Work:
@@ -92,12 +92,12 @@ class UploadUpkeep:
             self._store.core.deletions.incomplete_until(bucket.name, now_ms)  # the sooner it is asked, the more exact
             writes = dict.fromkeys([*islice(work.noted, LOOKS), *islice(work.watched, LOOKS)])
         repaired = [self._look(bucket.name, work, write) for write in writes]
-        if time.monotonic() >= work.sweep_at:
+        if self._monotonic() >= work.sweep_at:
             self._local.change(bucket.name, partial(self._sweep, bucket.name, work))
         if work.noted or any(repaired):
             return 0.0
         waiting = any(work.watched.get(write, math.inf) < math.inf for write in writes)
-        return min(SWEEP_PAUSE if waiting else math.inf, work.sweep_at - time.monotonic())
+        return min(SWEEP_PAUSE if waiting else math.inf, work.sweep_at - self._monotonic())
 
     # -- duplicates
 
@@ -114,8 +114,8 @@ class UploadUpkeep:
                 if duplicates.exist and not self._are_stable(name, duplicates.rows):
                     work.watched[write] = math.inf
                 return False
-            work.watched[write] = since = min(since, time.monotonic())
-            if time.monotonic() < since + self._turn() * TURN_SECONDS * 2 ** min(duplicates.corrections_made, 8):
+            work.watched[write] = since = min(since, self._monotonic())
+            if self._monotonic() < since + self._turn() * TURN_SECONDS * 2 ** min(duplicates.corrections_made, 8):
                 return False
             work.watched[write] = math.inf
             duplicates.repair(txn)
@@ -167,7 +167,7 @@ class UploadUpkeep:
             previous = rowkey
         done = len(rows) < SWEPT
         work.cursor = b"" if done else rows[-1][0]
-        work.sweep_at = time.monotonic() + (SWEEP_REST if done else SWEEP_PAUSE)
+        work.sweep_at = self._monotonic() + (SWEEP_REST if done else SWEEP_PAUSE)
 
     def _has_served(self, bucket: Bucket, rowkey: bytes, image: bytes, now_ms: int) -> bool:
         """Return whether a trace is needed only until it is stable. A ledger's ids outlast a restore by themselves."""
