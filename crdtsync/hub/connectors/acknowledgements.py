@@ -6,10 +6,11 @@ Only the log tells the hub's own writes from edits.  A successor that found it g
 from __future__ import annotations
 
 import math
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Generic, TypeVar
+
+from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 IDLE_SECONDS = 30.0  # between acknowledgements that cover no change, while another hub could take over
 
@@ -19,8 +20,8 @@ P = TypeVar("P")
 class Acknowledgements(Generic[P]):
     """Of one connection's positions."""
 
-    def __init__(self, replicated_until: Callable[[], float]) -> None:
-        self._replicated_until = replicated_until
+    def __init__(self, replicated_until: Callable[[], float], clock: Clock = SYSTEM_CLOCK) -> None:
+        self._replicated_until, self._clock = replicated_until, clock
         self._waiting: deque[tuple[float, P]] = deque()  # with the times at which they were known to be stored
         self._noted_at = 0.0
 
@@ -29,7 +30,7 @@ class Acknowledgements(Generic[P]):
 
         Call it about once a second.  `is_idle`: no change has come since the last call.
         """
-        now, until = time.time(), self._replicated_until()
+        now, until = self._clock.time(), self._replicated_until()
         if not is_idle or until == math.inf or now >= self._noted_at + IDLE_SECONDS:
             self._waiting.append((now, stored))
             self._noted_at = now

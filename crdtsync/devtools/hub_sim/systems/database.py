@@ -1,0 +1,185 @@
+"""A database server.  Its tables are SQLite's, and its log, slots, identity and accidents are like PostgreSQL's."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter, deque
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from crdtsync.devtools.hub_sim.systems.application import Application, Refused
+from crdtsync.devtools.hub_sim.systems.engine import TABLES, Engine, Recorded, Writing, rows_of
+from crdtsync.devtools.hub_sim.systems.journal import Cause, Change, Row
+from crdtsync.devtools.hub_sim.systems.network import Network, Server
+from crdtsync.devtools.hub_sim.systems.row_numbers import RowNumbers
+
+LAG_MAX = 100  # transactions that a standby can lack
+VERSION_JUMP = 10**9  # more than a database ever counts between two accidents
+
+
+class Commit(NamedTuple):
+    """A transaction in the log."""
+
+    id: str
+    time: float
+    changes: list[Recorded]
+    truncated: list[str]  # tables
+
+
+@dataclass
+class Lineage:
+    """All that a server has on its disk besides the tables."""
+
+    server_id: str
+    database_id: str
+    histories: list[str]  # the last is the present one.  Each promotion begins another
+    log: list[Commit] = field(default_factory=list)
+    slots: dict[str, int] = field(default_factory=dict)  # by system: how many commits its reader has confirmed
+
+    def copy(self) -> Lineage:
+        return replace(self, histories=list(self.histories), log=list(self.log), slots=dict(self.slots))
+
+
+class Tables(NamedTuple):
+    image: bytes
+    row_numbers: RowNumbers
+
+
+class Backup(NamedTuple):
+    tables: Tables
+    lineage: Lineage
+
+
+class Database(Server):
+    """While it `is_locked`, whatever changes its tables raises Busy."""
+
+    TYPE = "crdtsync.devtools.hub_sim.systems.database_connector:DatabaseConnector"
+
+    def __init__(
+        self, network: Network, schema: str = "", *, parents_first: bool = True, deferred_keys: Collection[str] = ()
+    ) -> None:
+        """`schema` has SQLite's statements, separated by semicolons.
+
+        `parents_first`: the log has a change before its cascades, as in PostgreSQL.  SQLite has it after them.
+        `deferred_keys`: the tables whose keys are like PostgreSQL's DEFERRABLE ones.  See `Application.rename`.
+        """
+        super().__init__(network)
+        self.engine = Engine(self._note_commit, parents_first=parents_first)
+        self.deferred_keys = deferred_keys
+        self.lineage = Lineage(self._new_id(), self._new_id(), [self._new_id()])
+        self.journal: list[Change] = []
+        self.undone: set[str] = set()  # the transactions that a restore or a failover has taken back
+        self.promoted_at: float | None = None  # by the network's monotonic clock
+        self._epoch, self._truncations = self._new_id(), Counter[str]()
+        self._row_numbers = RowNumbers(network.next_number)
+        self._earlier_tables: deque[Tables] = deque(maxlen=LAG_MAX)  # before each of the log's last commits
+        with self.transaction() as transaction:
+            for statement in schema.split(";"):
+                transaction.execute(statement)
+
+    def _new_id(self) -> str:
+        return str(self.network.next_number())
+
+    # -- the application
+
+    @property
+    def is_locked(self) -> bool:
+        """Whether a transaction is open, as in a hook within one of the hub's."""
+        return self.engine.writer is not None
+
+    @contextmanager
+    def transaction(self) -> Iterator[Application]:
+        """Raises Refused."""
+        try:
+            with self.engine.writing("application") as db:
+                yield Application(self.engine, db, self.deferred_keys)
+        except sqlite3.IntegrityError as error:
+            raise Refused(str(error)) from None
+
+    @property
+    def tables(self) -> list[str]:
+        """Without the hub's own."""
+        with self.engine.reading() as db:
+            return [name for (name,) in db.rows(TABLES)]
+
+    def rows(self, table: str) -> list[Row]:
+        """As of the last commit."""
+        with self.engine.reading() as db:
+            return rows_of(db, table)
+
+    def _note_commit(self, db: Writing, changes: list[Recorded]) -> None:
+        if not (changes or db.truncated):
+            return
+        self._earlier_tables.append(self._tables())
+        numbered = self._row_numbers.follow(changes, db.single_statements)
+        commit = Commit(self._new_id(), self.network.clock.time(), [change for _, change in numbered], db.truncated)
+        for row, change in numbered:
+            is_cascade = db.by == "hub" and change.cause == "write" and not change.own
+            cause: Cause = "cascade" if is_cascade else change.cause
+            before, after = change.before, change.after
+            self.journal.append(Change(change.table, before, after, db.by, cause, commit.time, commit.id, row))
+        self._truncations.update(db.truncated)
+        self.lineage.log.append(commit)
+
+    def _tables(self) -> Tables:
+        return Tables(self.engine.image, self._row_numbers.copy())
+
+    def _load(self, tables: Tables) -> None:
+        self.engine.load(tables.image)
+        self._row_numbers = tables.row_numbers.copy()
+
+    def data_epoch(self, table: str) -> str:
+        return f"{self._epoch}:{self._truncations[table]}"
+
+    # -- accidents
+
+    def lose_log(self) -> None:
+        """Drop the slots.  The hub never gets the changes that it has not read, nor those until it connects again."""
+        self.lineage.slots.clear()
+        self.restart()
+
+    def fail_over(self, lost: int = 0) -> None:
+        """Promote a standby that has no slots, and lacks up to so many of the last transactions that changed rows."""
+        lost = min(lost, len(self._earlier_tables))
+        log, histories = self.lineage.log, [*self.lineage.histories, self._new_id()]
+        lineage = replace(self.lineage, histories=histories, log=log[: len(log) - lost], slots={})
+        self._go_back(Backup(self._earlier_tables[-lost] if lost else self._tables(), lineage), "failover")
+        self.promoted_at = self.network.clock.monotonic()
+
+    def back_up(self) -> Backup:
+        return Backup(self._tables(), self.lineage.copy())
+
+    def restore(self, backup: Backup, *, as_dump: bool = False) -> None:
+        """Go back to a snapshot of the disk.  `as_dump`: load it into a new database of the same server instead."""
+        lineage = backup.lineage.copy()
+        if as_dump:
+            lineage = replace(self.lineage, database_id=self._new_id(), log=lineage.log, slots={})
+        self._go_back(Backup(backup.tables, lineage), "restore")
+
+    def clone(self) -> Database:
+        """Another server, from a snapshot of this one's disk.  Its journal starts empty."""
+        clone = Database(self.network, parents_first=self.engine.parents_first, deferred_keys=self.deferred_keys)
+        clone.idle_seconds, clone.page_rows = self.idle_seconds, self.page_rows
+        clone._load(self._tables())
+        clone.lineage = self.lineage.copy()
+        return clone
+
+    def take_address(self) -> None:
+        """Versions have to be higher than all that the hub has seen there.  A real connector adds an offset."""
+        self.engine.count_versions_from(self.network.next_number() * VERSION_JUMP)
+
+    def _go_back(self, backup: Backup, cause: Cause) -> None:
+        before = self._row_numbers.rows()
+        self._load(backup.tables)
+        after, now, transaction = self._row_numbers.rows(), self.network.clock.time(), self._new_id()
+        for table, row in before | after:
+            if (old := before.get((table, row))) != (new := after.get((table, row))):
+                self.journal.append(Change(table, old, new, "accident", cause, now, transaction, row))
+        self.undone.update(commit.id for commit in self.lineage.log)
+        self.undone.difference_update(commit.id for commit in backup.lineage.log)
+        self.lineage, self._epoch = backup.lineage, self._new_id()
+        self._earlier_tables.clear()
+        self.take_address()
+        self.restart()
