@@ -12,8 +12,7 @@ import crdtsync.hub
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import compile_routes
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors import share_filter
-from crdtsync.hub.connectors.sql import literal
+from crdtsync.hub.connectors.sql import literal, share_filter
 from crdtsync.hub.connectors.sqlite import scanning
 from crdtsync.hub.kit import shares
 from crdtsync.hub.kit.spelling import plain_form

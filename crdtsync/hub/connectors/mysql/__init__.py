@@ -31,8 +31,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
-from crdtsync.hub.connectors import table_modes
-from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.mysql import horizon, identity, lineage
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
@@ -49,8 +47,10 @@ from crdtsync.hub.connectors.mysql.settings import Settings
 from crdtsync.hub.connectors.mysql.snapshot import Snapshot
 from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.mysql.writer import Writer
-from crdtsync.hub.connectors.row_owners import RowOwners
-from crdtsync.hub.connectors.sql_rows import SqlConnector
+from crdtsync.hub.connectors.sql import table_modes
+from crdtsync.hub.connectors.sql.connector import SqlConnector
+from crdtsync.hub.connectors.sql.fences import Fence
+from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from crdtsync.hub.connectors import ddl, sql
+from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import values
 from crdtsync.hub.connectors.mysql.database import quote, table_name, unavailable_on_error
 from crdtsync.hub.connectors.mysql.dialect import MySQLDialect
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Column as TableColumn
 from crdtsync.hub.connectors.mysql.tables import Relation
+from crdtsync.hub.connectors.sql import ddl
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 
 KINDS: dict[str, ColumnKind] = {

@@ -8,7 +8,7 @@ from contextlib import closing
 import pymysql
 
 from crdtsync.hub.connector import Problem, Unavailable
-from crdtsync.hub.connectors import fences, sql, table_modes
+from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import cascades, horizon, marks, requirements
 from crdtsync.hub.connectors.mysql.binlog import BinaryLog, NotInLog
 from crdtsync.hub.connectors.mysql.database import DENIED, error_number, quote, quoted, text_literal
@@ -17,6 +17,7 @@ from crdtsync.hub.connectors.mysql.keys import BINARY
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.snapshot import paging_key
 from crdtsync.hub.connectors.mysql.tables import MissingTable, Name, Relation, qualified
+from crdtsync.hub.connectors.sql import fences, table_modes
 from crdtsync.hub.spec import Flow
 
 RETENTION_MIN = 86_400  # s

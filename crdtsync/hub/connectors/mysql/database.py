@@ -16,10 +16,10 @@ from pymysql.constants import CLIENT
 from pymysql.converters import escape_string
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors import hub_marks
-from crdtsync.hub.connectors.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.mysql.fence import enter
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
+from crdtsync.hub.connectors.sql import hub_marks
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 
 CONNECT_SECONDS = 10
 SOCKET_MARGIN = 2  # s that the server gets to report its own timeout

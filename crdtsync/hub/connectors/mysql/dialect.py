@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from crdtsync.hub.connectors import ddl
 from crdtsync.hub.connectors.mysql.database import quote, table_name
+from crdtsync.hub.connectors.sql import ddl
 from crdtsync.hub.kit.catalogue import Column, TableDefinition
 
 INDEX_BYTES = 3072

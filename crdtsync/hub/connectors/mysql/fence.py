@@ -21,7 +21,7 @@ import pymysql
 from pymysql.constants import ER
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.fences import TABLE, WAIT_SECONDS, Fence, superseded
+from crdtsync.hub.connectors.sql.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.store.state import short_digest
 

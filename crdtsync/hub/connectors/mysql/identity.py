@@ -12,10 +12,10 @@ from typing import Any
 import pymysql
 from pymysql.constants import ER
 
-from crdtsync.hub.connectors import hub_marks
-from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.connectors.mysql.database import DENIED, Database, error_number, table_name, text_literal
 from crdtsync.hub.connectors.mysql.position import Position
+from crdtsync.hub.connectors.sql import hub_marks
+from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 

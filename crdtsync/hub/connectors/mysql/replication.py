@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Gap, Page, Unavailable
-from crdtsync.hub.connectors.log_progress import LogProgress
 from crdtsync.hub.connectors.mysql import gtids, horizon, lineage
 from crdtsync.hub.connectors.mysql.binlog import BinaryLog
 from crdtsync.hub.connectors.mysql.cascades import Cascades
@@ -17,6 +16,7 @@ from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.transactions import Tally
 from crdtsync.hub.connectors.mysql.watch import Watch
+from crdtsync.hub.connectors.sql.log_progress import LogProgress
 
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20

@@ -14,7 +14,7 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors.mysql import values
 from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.tables import Relation
-from crdtsync.hub.connectors.table_sources import TableSource
+from crdtsync.hub.connectors.sql.table_sources import TableSource
 from crdtsync.hub.spec import Flow
 
 NUMBER_BITS = 20  # a transaction with more changes counts as several; see `Position.offset`

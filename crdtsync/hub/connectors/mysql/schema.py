@@ -8,7 +8,7 @@ from crdtsync.hub.connectors.mysql.charsets import Charsets
 from crdtsync.hub.connectors.mysql.database import Database
 from crdtsync.hub.connectors.mysql.rows import Source
 from crdtsync.hub.connectors.mysql.tables import Tables
-from crdtsync.hub.connectors.table_sources import columns_with_json_null
+from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
 from crdtsync.hub.spec import Flow
 
 

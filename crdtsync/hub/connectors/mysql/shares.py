@@ -6,8 +6,8 @@ from crdtsync.hub.connectors.mysql.charsets import UTF8
 from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.tables import Column, Relation
 from crdtsync.hub.connectors.mysql.values import INTEGERS
-from crdtsync.hub.connectors.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.connectors.sql import literal
+from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.spec import Flow
 
 REGULAR = ("uuid", "date")

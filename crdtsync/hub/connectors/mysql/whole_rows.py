@@ -27,7 +27,7 @@ from crdtsync.hub.connectors.mysql.rows import RowFormat, Source
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Name, Relation
 from crdtsync.hub.connectors.mysql.writer import PACKET_MARGIN
-from crdtsync.hub.connectors.sql_dialect import (
+from crdtsync.hub.connectors.sql.dialect import (
     ACTIONS,
     CONSTANT,
     Address,

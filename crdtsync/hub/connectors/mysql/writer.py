@@ -20,7 +20,7 @@ from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import RowFormat, version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
-from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.spec import Flow
 
 OK, STALE = Result(), Result("stale", ROW_EXISTS)

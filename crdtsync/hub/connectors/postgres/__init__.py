@@ -46,9 +46,7 @@ from typing import Any
 import psycopg2
 
 from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
-from crdtsync.hub.connectors import table_modes
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
-from crdtsync.hub.connectors.fences import Fence
 from crdtsync.hub.connectors.postgres import checks, fence, identity
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
@@ -63,9 +61,11 @@ from crdtsync.hub.connectors.postgres.settings import Options, Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
 from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS, Writer
-from crdtsync.hub.connectors.row_owners import RowOwners
-from crdtsync.hub.connectors.sql_rows import SqlConnector
-from crdtsync.hub.connectors.table_sources import columns_with_json_null
+from crdtsync.hub.connectors.sql import table_modes
+from crdtsync.hub.connectors.sql.connector import SqlConnector
+from crdtsync.hub.connectors.sql.fences import Fence
+from crdtsync.hub.connectors.sql.row_owners import RowOwners
+from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 

@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from crdtsync.hub.connectors import ddl
 from crdtsync.hub.connectors.postgres.database import OTHER_KINDS, Database, table_name, unavailable_on_error
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 
 KINDS: dict[str, ColumnKind] = {

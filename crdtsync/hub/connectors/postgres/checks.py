@@ -9,13 +9,13 @@ import psycopg2
 from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Problem
-from crdtsync.hub.connectors import sql, table_modes
+from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres.database import Database, MissingTable, NotATable, Relation, table_name
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, obstacles
 from crdtsync.hub.connectors.postgres.services import service_of
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
-from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql import quote, quoted, table_modes
 from crdtsync.hub.spec import Flow
 
 REPLICATION = """

@@ -12,12 +12,11 @@ import psycopg2
 from psycopg2 import errors, extensions
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors import hub_marks
-from crdtsync.hub.connectors.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.postgres import poolers, values
 from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.settings import Settings
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import hub_marks, quote
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.kit import jsontext
 
 SERVER_VERSION_MIN = 14_0000  # pgoutput passes on logical messages, which mark the hub's own writes

@@ -22,9 +22,9 @@ from psycopg2 import errors
 from xxhash import xxh3_64_intdigest
 
 from crdtsync.hub.connector import Problem, Unavailable
-from crdtsync.hub.connectors.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.connectors.postgres.poolers import is_proxied
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.kit.terms import Term
 
 log = logging.getLogger("crdtsync.hub")

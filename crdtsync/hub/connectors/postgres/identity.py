@@ -11,11 +11,11 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors
 
-from crdtsync.hub.connectors import hub_marks
-from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.connectors.postgres.database import PROCESS, Database, table_name
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
+from crdtsync.hub.connectors.sql import hub_marks
+from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 

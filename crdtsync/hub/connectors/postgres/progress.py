@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 from crdtsync.hub.connector import Backlog
-from crdtsync.hub.connectors.log_progress import LogProgress
 from crdtsync.hub.connectors.postgres.database import Database
+from crdtsync.hub.connectors.sql.log_progress import LogProgress
 
 FLUSH_SECONDS = 1.0  # an asynchronous commit is visible at once, and flushed within three times `wal_writer_delay`
 ENDS = """

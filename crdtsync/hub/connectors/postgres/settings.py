@@ -12,7 +12,7 @@ from psycopg2.extensions import parse_dsn
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connectors.descriptions import about
-from crdtsync.hub.connectors.table_modes import Options
+from crdtsync.hub.connectors.sql.table_modes import Options
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
 

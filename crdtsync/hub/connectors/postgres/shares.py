@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from crdtsync.hub.connectors.postgres.database import Relation
-from crdtsync.hub.connectors.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.connectors.sql import literal, quote
+from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.spec import Flow
 
 INTEGERS = ("smallint", "integer", "bigint")

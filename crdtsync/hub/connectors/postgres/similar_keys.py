@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.postgres.database import Column, Relation
-from crdtsync.hub.connectors.row_owners import RowOwners
+from crdtsync.hub.connectors.sql.row_owners import RowOwners
 
 INTEGER = re.compile(r"\s*[-+]?[0-9]{1,100}\s*")
 FIXED_LENGTH = re.compile(r"character\((\d+)\)")

@@ -24,7 +24,7 @@ from crdtsync.hub.connectors.postgres.database import (
 from crdtsync.hub.connectors.postgres.rowsets import row_sets
 from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.connectors.sql_dialect import (
+from crdtsync.hub.connectors.sql.dialect import (
     ACTIONS,
     CONSTANT,
     Address,

@@ -28,8 +28,8 @@ from crdtsync.hub.connectors.postgres.rows import Source, version_at
 from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
 from crdtsync.hub.connectors.postgres.similar_keys import SimilarKeys
 from crdtsync.hub.connectors.postgres.violations import Violations
-from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import compiled
 

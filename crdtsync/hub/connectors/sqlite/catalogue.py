@@ -9,8 +9,7 @@ from contextlib import closing
 from itertools import groupby
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors import ddl
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.connectors.sqlite import fitting
 from crdtsync.hub.connectors.sqlite.database import Database, Row, Transaction
 from crdtsync.hub.connectors.sqlite.layout import layout_of

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.fences import UNFENCED, Fence
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.fence import enter
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sqlite3
 
-from crdtsync.hub.connectors.fences import TABLE, Fence, superseded
+from crdtsync.hub.connectors.sql.fences import TABLE, Fence, superseded
 
 CREATE = f"CREATE TABLE IF NOT EXISTS {TABLE} (role TEXT PRIMARY KEY, token INTEGER NOT NULL)"
 

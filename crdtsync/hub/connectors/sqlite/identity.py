@@ -7,9 +7,8 @@ import sqlite3
 from collections.abc import Sequence
 from functools import partial
 
-from crdtsync.hub.connectors import hub_marks
-from crdtsync.hub.connectors.hub_marks import COLUMNS, MARKS_MAX, TABLE
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import hub_marks, quote
+from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow

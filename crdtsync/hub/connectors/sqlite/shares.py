@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from crdtsync.hub.connectors.share_filter import ALL_ROWS, condition_on, integer_hash, plain_key_columns
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql.share_filter import ALL_ROWS, condition_on, integer_hash, plain_key_columns
 from crdtsync.hub.connectors.sqlite.database import Transaction
 from crdtsync.hub.connectors.sqlite.layout import Layout
 from crdtsync.hub.kit.shares import partition_of

@@ -14,7 +14,7 @@ from typing import Any
 from crdtsync.hub.connector import TransactionRefused, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.connectors.sql_dialect import (
+from crdtsync.hub.connectors.sql.dialect import (
     ACTIONS,
     CONSTANT,
     KEYS_AT_ONCE,

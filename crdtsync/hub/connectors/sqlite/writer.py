@@ -12,8 +12,8 @@ from typing import Any
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
-from crdtsync.hub.connectors.row_owners import RowOwners
 from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of
 from crdtsync.hub.connectors.sqlite.database import Transaction

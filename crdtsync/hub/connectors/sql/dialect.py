@@ -1,4 +1,4 @@
-"""What a database has to offer for its whole rows to be read and put back.  `sql_rows.py` builds on it."""
+"""What a database has to offer for its whole rows to be read and put back.  `connector.py` builds on it."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.table_modes import Options
+from crdtsync.hub.connectors.sql.table_modes import Options
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 

@@ -1,11 +1,4 @@
-"""What the SQL connectors share in reading whole rows with their cascades, and in putting them back.
-
-| module         | job                                               |
-|----------------|---------------------------------------------------|
-| `sql_dialect`  | what each database's `whole_rows.py` has to offer |
-| `sql_cascade`  | the walk over foreign keys                        |
-| `sql_put_back` | the stored form of rows, and putting them back    |
-"""
+"""The base classes of the SQL connectors."""
 
 from __future__ import annotations
 
@@ -16,9 +9,9 @@ from typing import Any
 
 from crdtsync.hub.connector import Connector, Result, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.sql_cascade import Cascade, Reached, acting_keys
-from crdtsync.hub.connectors.sql_dialect import Row, SqlRows, Table, Unreadable
-from crdtsync.hub.connectors.sql_put_back import Content, PutBack
+from crdtsync.hub.connectors.sql.cascade import Cascade, Reached, acting_keys
+from crdtsync.hub.connectors.sql.dialect import Row, SqlRows, Table, Unreadable
+from crdtsync.hub.connectors.sql.put_back import Content, PutBack
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 

@@ -13,8 +13,8 @@ from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.connector import Result
-from crdtsync.hub.connectors.sql_cascade import Cascade
-from crdtsync.hub.connectors.sql_dialect import KEYS_AT_ONCE, Address, Refused, Row, SqlRows, Table, Unreadable
+from crdtsync.hub.connectors.sql.cascade import Cascade
+from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Address, Refused, Row, SqlRows, Table, Unreadable
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import codec
 

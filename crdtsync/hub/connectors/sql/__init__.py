@@ -1,4 +1,13 @@
-"""What the SQL connectors share: quoting, and which columns a flow uses."""
+"""What the SQL connectors share.  This module has the quoting, and which columns a flow uses.
+
+| modules                                           | job                                                     |
+|---------------------------------------------------|---------------------------------------------------------|
+| `connector`                                       | the base classes of the connectors                      |
+| `dialect`, `cascade`, `put_back`                  | read whole rows with their cascades, and put them back  |
+| `table_modes`, `ddl`                              | outboxes and history tables; create tables              |
+| `table_sources`, `share_filter`, `log_progress`   | read: rows as events, a partition's rows, the backlog   |
+| `row_owners`, `fences`, `hub_marks`               | write: whose row it is, who may write, the hub's marks  |
+"""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
 
-from crdtsync.hub.connectors.sql_dialect import KEYS_AT_ONCE, Address, ForeignKey, Row, SqlRows, Table, Unreadable
+from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Address, ForeignKey, Row, SqlRows, Table, Unreadable
 from crdtsync.hub.store import codec
 
 PAGE_ROWS, PAGE_BYTES = 500, 256 << 10
