@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from crdtsync.devtools.hub_sim.systems.engine import LOG, TABLES, Engine, Writing, rows_of
+from crdtsync.devtools.hub_sim.systems.engine import TABLES, Engine, Writing, rows_of
 from crdtsync.devtools.hub_sim.systems.journal import Row
 from crdtsync.hub.connectors.sql import quote, quoted
-from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 
 SPARE_NUMBER, SPARE_TEXT = -(10**9), "~spare"  # from which the values are made that rows have while they make way
 
@@ -22,6 +22,7 @@ class Application:
 
     def __init__(self, engine: Engine, db: Writing, deferred_keys: Collection[str]) -> None:
         self._engine, self._db, self._deferred_keys = engine, db, deferred_keys
+        self._dropped_indexes: list[str] = []  # the statements that create them again
 
     def execute(self, statement: str, *parameters: Any) -> list[tuple[Any, ...]]:
         return self._db.rows(statement, *parameters)
@@ -33,7 +34,7 @@ class Application:
         """Returns the row with its generated key and its defaults."""
         marks = ", ".join("?" * len(row))
         statement = f"INSERT INTO {quote(table)} ({quoted(row)}) VALUES ({marks}) RETURNING *"
-        cursor = self._db.execute(statement, [*row.values()])
+        cursor = self._write(table, statement, [*row.values()])
         (stored,) = cursor.fetchall()
         return {column[0]: value for column, value in zip(cursor.description, stored, strict=True)}
 
@@ -41,11 +42,29 @@ class Application:
         """Returns the number of rows.  A rename is an update of the key."""
         assignments = ", ".join(f"{quote(name)} = ?" for name in values)
         statement = f"UPDATE {quote(table)} SET {assignments} WHERE {_condition(where)}"
-        return self._db.execute(statement, [*values.values(), *where.values()]).rowcount
+        return self._write(table, statement, [*values.values(), *where.values()]).rowcount
 
     def delete(self, table: str, where: Row) -> int:
         """Returns the number of rows, without those of cascades."""
         return self._db.execute(f"DELETE FROM {quote(table)} WHERE {_condition(where)}", [*where.values()]).rowcount
+
+    def _write(self, table: str, statement: str, parameters: list[Any]) -> sqlite3.Cursor:
+        """SQLite cannot defer a unique key.  So its index is dropped once it is in the way, until the commit."""
+        try:
+            return self._db.execute(statement, parameters)
+        except sqlite3.IntegrityError:
+            if table not in self._deferred_keys:
+                raise
+        query = "SELECT name, sql FROM sqlite_master WHERE tbl_name = ? AND sql LIKE 'CREATE UNIQUE INDEX%'"
+        for name, definition in self.execute(query, table):
+            self.execute(f"DROP INDEX {quote(name)}")
+            self._dropped_indexes.append(definition)
+        return self._db.execute(statement, parameters)
+
+    def check_deferred_keys(self) -> None:
+        """The database calls it before the commit."""
+        while self._dropped_indexes:
+            self.execute(self._dropped_indexes.pop())
 
     def swap(self, table: str, column: str, one: Any, other: Any) -> None:
         self.rename(table, column, {one: other, other: one})
@@ -53,11 +72,16 @@ class Application:
     def rename(self, table: str, column: str, new_values: Mapping[Any, Any]) -> None:
         """Give rows new values in a unique column, by their old ones, as in a shift or a swap.
 
-        The rows move in the order given.  One whose new value is still taken gets a spare value, and moves on at the
-        end.  In a table with a deferred key the log has no spare values: there two rows share a key for a moment.
+        The rows move in the order given.  Unless the key is deferred, one whose new value is still taken gets a spare
+        value, and moves on at the end.
         """
-        changes, waiting, parked = ChangeTable(self._db, LOG), dict(new_values), {}
-        first = changes.latest() + 1
+        if table in self._deferred_keys:
+            query = f"SELECT _rowid_ FROM {quote(table)} WHERE {quote(column)} = ?"
+            moves = [(row_id, new) for old, new in new_values.items() for (row_id,) in self.execute(query, old)]
+            for row_id, new in moves:
+                self.update(table, {"_rowid_": row_id}, {column: new})
+            return
+        waiting, parked = dict(new_values), {}
         for number, (old, new) in enumerate(new_values.items()):
             del waiting[old]
             if new in waiting:
@@ -68,10 +92,6 @@ class Application:
                 self.update(table, {column: old}, {column: new})
         for spare, new in parked.items():
             self.update(table, {column: spare}, {column: new})
-        if table in self._deferred_keys:
-            if len(self._with_referring(table)) > 1:
-                raise ValueError(f"A table refers to {table}, so its key cannot be deferred, as in PostgreSQL.")
-            self._db.single_statements.append(range(first, changes.latest() + 1))
 
     def truncate(self, table: str, *, restart_ids: bool = False) -> None:
         """Empty a table and all that refer to it, as TRUNCATE CASCADE does.  The log has none of their rows."""

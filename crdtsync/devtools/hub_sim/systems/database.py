@@ -60,10 +60,11 @@ class Database(Server):
     def __init__(
         self, network: Network, schema: str = "", *, parents_first: bool = True, deferred_keys: Collection[str] = ()
     ) -> None:
-        """`schema` has SQLite's statements, separated by semicolons.
+        """`schema` has SQLite's statements, separated by semicolons.  No table is WITHOUT ROWID.
 
         `parents_first`: the log has a change before its cascades, as in PostgreSQL.  SQLite has it after them.
-        `deferred_keys`: the tables whose keys are like PostgreSQL's DEFERRABLE ones.  See `Application.rename`.
+        `deferred_keys`: the tables in which the application's rows may share a key until the commit, as with
+        PostgreSQL's DEFERRABLE.  Such a key is declared by CREATE UNIQUE INDEX, and no foreign key refers to it.
         """
         super().__init__(network)
         self.engine = Engine(self._note_commit, parents_first=parents_first)
@@ -71,6 +72,8 @@ class Database(Server):
         self.lineage = Lineage(self._new_id(), self._new_id(), [self._new_id()])
         self.journal: list[Change] = []
         self.undone: set[str] = set()  # the transactions that a restore or a failover has taken back
+        # The transactions that no slot has kept until its reader confirmed them, with the time at which that was so.
+        self.missed: dict[str, float] = {}
         self.promoted_at: float | None = None  # by the network's monotonic clock
         self._epoch, self._truncations = self._new_id(), Counter[str]()
         self._row_numbers = RowNumbers(network.next_number)
@@ -94,7 +97,9 @@ class Database(Server):
         """Raises Refused."""
         try:
             with self.engine.writing("application") as db:
-                yield Application(self.engine, db, self.deferred_keys)
+                application = Application(self.engine, db, self.deferred_keys)
+                yield application
+                application.check_deferred_keys()
         except sqlite3.IntegrityError as error:
             raise Refused(str(error)) from None
 
@@ -113,15 +118,16 @@ class Database(Server):
         if not (changes or db.truncated):
             return
         self._earlier_tables.append(self._tables())
-        numbered = self._row_numbers.follow(changes, db.single_statements)
-        commit = Commit(self._new_id(), self.network.clock.time(), [change for _, change in numbered], db.truncated)
-        for row, change in numbered:
+        commit = Commit(self._new_id(), self.network.clock.time(), changes, db.truncated)
+        for change in changes:
             is_cascade = db.by == "hub" and change.cause == "write" and not change.own
             cause: Cause = "cascade" if is_cascade else change.cause
-            before, after = change.before, change.after
+            before, after, row = change.before, change.after, self._row_numbers.follow(change)
             self.journal.append(Change(change.table, before, after, db.by, cause, commit.time, commit.id, row))
         self._truncations.update(db.truncated)
         self.lineage.log.append(commit)
+        if not self.lineage.slots:
+            self.missed[commit.id] = commit.time
 
     def _tables(self) -> Tables:
         return Tables(self.engine.image, self._row_numbers.copy())
@@ -133,10 +139,23 @@ class Database(Server):
     def data_epoch(self, table: str) -> str:
         return f"{self._epoch}:{self._truncations[table]}"
 
+    def create_slot(self, name: str) -> int:
+        """At the end of the log, in place of one that exists.  Returns its position."""
+        if name in self.lineage.slots:
+            self._note_missed(self.lineage.slots[name])
+        self.lineage.slots[name] = len(self.lineage.log)
+        return self.lineage.slots[name]
+
+    def _note_missed(self, confirmed: int) -> None:
+        for commit in self.lineage.log[confirmed:]:
+            self.missed.setdefault(commit.id, self.network.clock.time())
+
     # -- accidents
 
     def lose_log(self) -> None:
         """Drop the slots.  The hub never gets the changes that it has not read, nor those until it connects again."""
+        for confirmed in self.lineage.slots.values():
+            self._note_missed(confirmed)
         self.lineage.slots.clear()
         self.restart()
 
@@ -177,9 +196,9 @@ class Database(Server):
         for table, row in before | after:
             if (old := before.get((table, row))) != (new := after.get((table, row))):
                 self.journal.append(Change(table, old, new, "accident", cause, now, transaction, row))
+        self.lose_log()  # a snapshot brings its own slots
         self.undone.update(commit.id for commit in self.lineage.log)
         self.undone.difference_update(commit.id for commit in backup.lineage.log)
         self.lineage, self._epoch = backup.lineage, self._new_id()
         self._earlier_tables.clear()
         self.take_address()
-        self.restart()

@@ -17,9 +17,8 @@ from crdtsync.devtools.hub_sim.systems.engine import LOG
 from crdtsync.devtools.hub_sim.systems.journal import Cause
 from crdtsync.devtools.hub_sim.systems.replication import SLOT_AHEAD, Position, Replication
 from crdtsync.hub.connector import Page, Problem, Result, Write
-from crdtsync.hub.connectors import hub_marks
-from crdtsync.hub.connectors.fences import Fence
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import hub_marks, quote
+from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sqlite import SQLite, checks, database, fence, identity
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
 from crdtsync.hub.connectors.sqlite.database import Transaction

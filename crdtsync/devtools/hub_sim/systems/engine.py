@@ -16,8 +16,8 @@ from contextlib import closing, contextmanager
 from typing import Any, NamedTuple
 
 from crdtsync.devtools.hub_sim.systems.journal import Author, Cause, Row
-from crdtsync.hub.connectors.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sql import literal, quote
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable, parsed_layout
 from crdtsync.hub.connectors.sqlite.database import Busy, Transaction
@@ -40,7 +40,7 @@ class Recorded(NamedTuple):
     version: int
     own: bool  # the hub has written this very row
     cause: Cause
-    key: list[str]  # the columns of the primary key, or else all
+    row_ids: tuple[int, int]  # SQLite's, before and after.  One changes with an integer key, and may be used again
 
 
 class Engine:
@@ -50,12 +50,19 @@ class Engine:
         self.cause: Cause = "write"  # the triggers note it with each change
         self.writer: Writing | None = None
         self._lock = threading.RLock()
-        self._connection = _connect()
-        self._connection.create_function("crdtsync_cause", 0, lambda: self.cause)
+        self._connection = self._connect()
         self._connection.execute("PRAGMA page_size = 1024")  # for small images
         ChangeTable(Transaction(self._connection, ""), LOG).create(0)
         self.image = self._connection.serialize()
         self._schema = 0  # the version of the catalogue for which the triggers are right
+
+    def _connect(self) -> sqlite3.Connection:
+        connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False, cached_statements=512)
+        connection.execute("PRAGMA foreign_keys = ON")
+        connection.execute("PRAGMA recursive_triggers = ON")  # so that a row which REPLACE removes is recorded
+        connection.execute("PRAGMA temp_store = MEMORY")
+        connection.create_function("crdtsync_cause", 0, lambda: self.cause)
+        return connection
 
     @contextmanager
     def reading(self, page_rows: int = 1000) -> Iterator[Transaction]:
@@ -67,7 +74,7 @@ class Engine:
                     return
             finally:
                 self._lock.release()
-        with closing(_connect()) as connection:
+        with closing(self._connect()) as connection:
             connection.deserialize(self.image)
             yield Reading(connection, page_rows)
 
@@ -118,6 +125,8 @@ class Engine:
     def load(self, image: bytes) -> None:
         """Replace all of the database.  Raises Busy."""
         with self._exclusive():
+            self._connection.close()  # SQLite crashes in statements that were prepared before `deserialize`
+            self._connection = self._connect()
             self._connection.deserialize(image)
             self.image, self._schema = image, 0
 
@@ -131,22 +140,22 @@ class Engine:
         installed = dict(db.rows("SELECT name, sql FROM sqlite_master WHERE type = 'trigger'"))
         for (table,) in db.rows(TABLES):
             layout = layout_of(db, table)
-            key = [name for (name,) in db.rows("SELECT name FROM pragma_table_info(?) WHERE pk", table)]
             for operation in ("insert", "update", "delete"):
                 name = f"{CHANGES}:{table}:{operation}"
-                statement = f"CREATE TRIGGER {quote(name)} {self._trigger(layout, key or layout.columns, operation)}"
+                statement = f"CREATE TRIGGER {quote(name)} {self._trigger(layout, operation)}"
                 if installed.get(name) != statement:
-                    ChangeTable(db, LOG).create(2 * len(layout.columns) + 1)
+                    ChangeTable(db, LOG).create(2 * len(layout.columns) + 3)
                     db.execute(f"DROP TRIGGER IF EXISTS {quote(name)}")
                     db.execute(statement)
 
-    def _trigger(self, layout: Layout, key: list[str], operation: str) -> str:
-        """It records the new row, the old row and the cause.  Cascades run between the triggers BEFORE and AFTER."""
+    def _trigger(self, layout: Layout, operation: str) -> str:
+        """It records the new row, the old row, their row ids and the cause.  Cascades run between BEFORE and AFTER."""
         moment = "BEFORE" if self.parents_first and operation != "insert" else "AFTER"
         rows = ("OLD" if operation == "delete" else "NEW", "NEW" if operation == "insert" else "OLD")
-        recorded = [*(f"{row}.{quote(name)}" for row in rows for name in layout.columns), "crdtsync_cause()"]
+        recorded = [f"{row}.{quote(name)}" for row in rows for name in layout.columns]
+        recorded += [*(f"{row}._rowid_" for row in rows), "crdtsync_cause()"]
         slots = ", ".join(f"v{index}" for index in range(len(recorded)))
-        description = literal(json.dumps([layout.name, layout.columns, key, layout.kinds]))
+        description = literal(json.dumps([layout.name, layout.columns, layout.columns, layout.kinds]))
         return (
             f"{moment} {operation} ON {quote(layout.name)} BEGIN INSERT INTO {CHANGES} (op, layout, {slots}) "
             f"VALUES ('{operation}', {description}, {', '.join(recorded)}); END"
@@ -168,7 +177,6 @@ class Writing(Transaction):
         super().__init__(connection, "The database", fence)
         self.by, self._engine = by, engine
         self.truncated: list[str] = []  # tables
-        self.single_statements: list[range] = []  # of versions.  The log shows only each row's net change within one
 
     def commit(self) -> None:
         if self.connection.in_transaction:
@@ -181,17 +189,10 @@ def rows_of(db: Transaction, table: str) -> list[Row]:
     return [values.record(layout.columns, row, layout.kinds) for row in db.rows(f"SELECT * FROM {quote(table)}")]
 
 
-def _connect() -> sqlite3.Connection:
-    connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False, cached_statements=512)
-    connection.execute("PRAGMA foreign_keys = ON")
-    connection.execute("PRAGMA recursive_triggers = ON")  # so that a row which REPLACE removes is recorded
-    connection.execute("PRAGMA temp_store = MEMORY")
-    return connection
-
-
 def _recorded(change: tuple[Any, ...]) -> Recorded:
     version, operation, _, own, layout, *slots = change
-    table, columns, key, kinds = parsed_layout(layout)
+    table, columns, _, kinds = parsed_layout(layout)
     before = None if operation == "insert" else values.record(columns, slots[len(columns) :], kinds)
     after = None if operation == "delete" else values.record(columns, slots, kinds)
-    return Recorded(table, before, after, version, bool(own), slots[2 * len(columns)], key)
+    new_row_id, old_row_id, cause, *_ = slots[2 * len(columns) :]
+    return Recorded(table, before, after, version, bool(own), cause, (old_row_id, new_row_id))

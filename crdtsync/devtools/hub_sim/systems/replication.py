@@ -78,14 +78,14 @@ class Replication:
                 yield from self._next_pages()
 
     def _start(self, position: Position | None) -> list[Gap]:
-        slots, end = self._lineage.slots, len(self._lineage.log)
+        slots = self._lineage.slots
         gap = position.gap_in(self._lineage, self._slot) if position else None
         if position and gap is None:
             self._read = position.commits
-        elif gap in (None, SLOT_AHEAD):
-            self._read = slots.setdefault(self._slot, end)
+        elif gap in (None, SLOT_AHEAD) and self._slot in slots:
+            self._read = slots[self._slot]
         else:
-            self._read = slots[self._slot] = end
+            self._read = self._server.create_slot(self._slot)
         return [gap] if gap else []
 
     def _next_pages(self) -> Iterator[Page]:
