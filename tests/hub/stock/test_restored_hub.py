@@ -1,0 +1,71 @@
+"""The directory of a single hub is put back, and a database whose level counts has a level that the hub wrote later."""
+
+import shutil
+
+import pytest
+
+import crdtsync
+from crdtsync.hub.identity.restores import RESTORED
+from crdtsync.hub.operations import actions
+from crdtsync.hub.store import state
+from tests.hub.helpers import ready, rows, until
+from tests.hub.identity.support import until_healthy
+from tests.hub.ids.databases import MariaDB, Postgres, SQLite
+from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
+from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+
+FILE = """
+[entities.product.fields]
+stock = "ledger"
+
+[systems.erp]
+{settings}
+
+[[flows]]
+system = "erp"
+entity = "product"
+direction = "both"
+resource = "products"
+key = "sku"
+"""
+
+
+@pytest.fixture(params=["sqlite", *(pytest.param(name, marks=pytest.mark.long) for name in ("postgres", "mariadb"))])
+def erp(request, tmp_path):
+    if request.param == "postgres":
+        return Postgres("erp", request.getfixturevalue("postgres_dsn"))
+    if request.param == "mariadb":
+        return MariaDB("erp", request.getfixturevalue("mariadb_url"))
+    return SQLite("erp", tmp_path)
+
+
+@pytest.mark.parametrize("was_written", [False, True])
+def test_its_own_level_supersedes_no_offline_sale(erp, hub, tmp_path, was_written):
+    erp("CREATE TABLE products (sku varchar(20) PRIMARY KEY, stock integer)")
+    erp(f"INSERT INTO products VALUES ('A', {100 + was_written})")
+    text = FILE.format(settings=erp.settings)
+
+    def until_level(level):
+        until(lambda: (erp("SELECT stock FROM products")[0][0], node.map("product:A").get("stock")) == (level, level))
+
+    with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)):
+        if was_written:
+            node.map("product:A").ledger("stock").post("first", -1)
+        until_level(100)
+    shutil.copytree(tmp_path / "node", tmp_path / "older")
+    with crdtsync.open(tmp_path / "node") as node, hub(text, node=node) as running:
+        sold_at = node.time_source.time()  # by two tills, of which one is offline
+        node.map("product:A").ledger("stock").post("online", -2, at=sold_at)
+        until_level(98)
+        until_healthy(running)
+
+    with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
+        store, ledger = running.pipeline.state, node.map("product:A").ledger("stock")
+        until(lambda: store.rows.get(RESTORED) and not list(store.rows.items(RESTORED + "/")))
+        assert ledger.counted_at.timestamp() < sold_at
+        ledger.post("online", -2, at=sold_at)
+        ledger.post("offline", -10, at=sold_at)
+        until(lambda: node.get("product:A")["stock"] == 88)
+        for conflict in rows(running, state.OPEN_CONFLICTS):  # unless the log has shown that the hub wrote it
+            actions.resolve(store, conflict["id"], side="hub", by="anna", reason="Nobody has counted", wait=20)
+        until_level(88)
