@@ -226,6 +226,11 @@ class Flow(Table):
         return self.direction != "out"
 
     @property
+    def records_at_once(self) -> int:
+        """In one call of `write`."""
+        return min(self.batch_size, max(1, int(self.rate))) if self.rate else self.batch_size
+
+    @property
     def outbound(self) -> bool:
         return self.direction != "in"
 

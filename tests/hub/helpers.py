@@ -66,3 +66,21 @@ def rows(running, prefix):
 def events(running):
     """Oldest first."""
     return [entry for *_, entries in reversed(list(running.pipeline.event_log.pages())) for entry in entries]
+
+
+def next_due(backlog):
+    """The next batch of a `Backlog`, or None.  It passes over the empty one with which a first copy ends."""
+    due = backlog.take()
+    if due is not None and not due.keys and backlog._caught_up_at is not None:
+        backlog.commit()
+        return next_due(backlog)
+    return due
+
+
+def finish(steps):
+    """Run a job's steps without their waits, and return its result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value

@@ -23,10 +23,11 @@ from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.records.stored import is_settled, read_version
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.tasks.steps import Signal
 from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
 from crdtsync.service.server import serve
-from tests.hub.helpers import flow, ready, rows, settle, system, until
+from tests.hub.helpers import flow, next_due, ready, rows, settle, system, until
 
 EMAIL = "ada@example.org"
 PII_KEY = f'pii_key = "{base64.b64encode(bytes(32)).decode()}"'
@@ -171,7 +172,7 @@ class Steps:
 
     def restart(self):
         self.close()
-        self.backlog = Backlog(self.pipeline, self.pipeline.routes[CACHE])
+        self.backlog = Backlog(self.pipeline, self.pipeline.routes[CACHE], Signal())
 
     def close(self):
         if self.backlog is not None:
@@ -187,7 +188,7 @@ class Steps:
         self._intake.apply(events, Origin("stream", time.time()))
 
     def deliver(self):
-        due = self.backlog.next(0)
+        due = next_due(self.backlog)
         self.backlog.commit()
         return due and due.keys
 
@@ -255,7 +256,7 @@ def test_a_flow_that_has_fallen_behind_sends_all_records_and_deletions_again(ste
 def test_changes_that_expire_during_the_last_batch_of_a_first_copy_are_sent(steps):
     hub = steps("changes_bytes_max = 1", copied=False)
     hub.change("FIRST")
-    assert hub.backlog.next(0).keys == ["FIRST"]  # and then the target is down
+    assert next_due(hub.backlog).keys == ["FIRST"]  # and then the target is down
     hub.change("LATER")
     hub.sweep()
     hub.backlog.commit()
@@ -285,7 +286,7 @@ def test_a_restart_in_the_middle_of_a_page_repeats_at_most_one_batch(steps):
     hub = steps()
     hub.change(*keys(45))
     assert hub.deliver() + hub.deliver() == keys(45)[:20]
-    assert hub.backlog.next(0).keys == keys(45)[20:30]
+    assert next_due(hub.backlog).keys == keys(45)[20:30]
     hub.restart()
     assert hub.drain() == keys(45)[20:]
 

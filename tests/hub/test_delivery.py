@@ -3,9 +3,10 @@
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.operations.letters import replay
 from crdtsync.hub.operations.status import status as hub_status
+from crdtsync.hub.outbound.writer import Writer
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.worker import Worker, backoff
+from crdtsync.hub.tasks.worker import backoff
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
@@ -144,8 +145,13 @@ def test_the_batch_tier_waits_for_its_schedule(hub, systems):
 
 
 def test_a_rate_limit_bounds_batches_and_spaces_them(hub, systems, monkeypatch):
-    pauses, sleep = [], Worker.sleep
-    monkeypatch.setattr(Worker, "sleep", lambda self, s: pauses.append(s) if s > 0.5 and self.flows else sleep(self, s))
+    pauses, keep_rate = [], Writer.keep_rate
+
+    def without_waiting(writer, count):
+        pauses.extend(seconds for seconds in keep_rate(writer, count) if seconds > 0.5)
+        yield 0
+
+    monkeypatch.setattr(Writer, "keep_rate", without_waiting)
     start(hub, "rate = 0.1").node.update_many({f"item:{n}": {"x": n} for n in range(4)})
     until(lambda: len(systems["out"].records) == 4)
     assert (systems["out"].calls, len(pauses)) == ([("write", 1)] * 4, 3)

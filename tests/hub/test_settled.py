@@ -32,9 +32,10 @@ from crdtsync.hub.records.settling import essentials
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
 from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Signal
 from crdtsync.node import consumers
 from crdtsync.support.clock import SYSTEM_CLOCK
-from tests.hub.helpers import flow, packed, system
+from tests.hub.helpers import flow, next_due, packed, system
 from tests.hub.schedules import Clock
 
 KEYS = "JK"
@@ -296,10 +297,10 @@ def test_only_writes_of_services_are_read_back_from_settled_records():
 def test_a_two_way_flow_is_handed_the_records_that_it_has_to_write():
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
-        backlogs = [Backlog(pipeline, route) for route in pipeline.routes.values()]
+        backlogs = [Backlog(pipeline, route, Signal()) for route in pipeline.routes.values()]
 
         def due():
-            batches = [iter(partial(backlog.next, 0), None) for backlog in backlogs]
+            batches = [iter(partial(next_due, backlog), None) for backlog in backlogs]
             return [[key for batch in each for key in batch.keys] for each in batches]
 
         assert due() == [[], []]
@@ -318,13 +319,13 @@ def test_a_two_way_flow_that_stops_midway_is_due_the_rest_again(monkeypatch, han
         pipeline = Pipeline(node, parse(TWO_WAY + "batch_size = 2"))
         written = []
         for restart in range(2):
-            with closing(Backlog(pipeline, pipeline.routes["b.item"])) as backlog:
+            with closing(Backlog(pipeline, pipeline.routes["b.item"], Signal())) as backlog:
                 if not restart:
-                    assert backlog.next(0).keys == []
+                    assert next_due(backlog).keys == []
                     backlog.commit()
                     apply(pipeline, "a", 1, "JKL")
                     apply(pipeline, "a", 1, "MN")
-                for due in islice(iter(partial(backlog.next, 0), None), None if restart else 1):
+                for due in islice(iter(partial(next_due, backlog), None), None if restart else 1):
                     written += deliver(pipeline, "b", due.keys)
                     backlog.commit()
         assert sorted(written) == list("JKLMN")
@@ -355,14 +356,14 @@ def test_keys_that_were_handed_over_are_due_again_after_a_failure(monkeypatch):
     keys = [f"K{number}" for number in range(20)]
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
-        with closing(Backlog(pipeline, pipeline.routes["b.item"])) as backlog:
-            for _ in iter(partial(backlog.next, 0), None):
+        with closing(Backlog(pipeline, pipeline.routes["b.item"], Signal())) as backlog:
+            for _ in iter(partial(next_due, backlog), None):
                 backlog.commit()
             for key in keys:
                 apply(pipeline, "a", 1, [key])
-            assert backlog.next(0).keys == keys  # and their write fails
-        with closing(Backlog(pipeline, pipeline.routes["b.item"])) as backlog:
-            assert {key for due in iter(partial(backlog.next, 0), None) for key in due.keys} == set(keys)
+            assert next_due(backlog).keys == keys  # and their write fails
+        with closing(Backlog(pipeline, pipeline.routes["b.item"], Signal())) as backlog:
+            assert {key for due in iter(partial(next_due, backlog), None) for key in due.keys} == set(keys)
 
 
 def test_a_large_record_in_many_systems_expands_before_its_row_is_too_large():

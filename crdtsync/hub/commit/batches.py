@@ -103,7 +103,7 @@ class Committer:
         finally:
             for flow in flows:
                 if flow.handed or flow in concerned:
-                    flow.notify()
+                    flow.news.set()
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""

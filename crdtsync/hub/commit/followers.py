@@ -5,13 +5,13 @@ All this is kept in memory.  A consumer that is opened again reads those batches
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from crdtsync.hub.commit.rows import Part
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.tasks.steps import Signal
 
 if TYPE_CHECKING:
     from crdtsync import Consumer
@@ -34,17 +34,11 @@ class MapFollower:
 class FlowFollower:
     """Looks for the records that a two-way flow has to write.  It is handed the keys of the settled ones."""
 
-    def __init__(self, consumer: Consumer, entity: str, link: str, handed_max: int) -> None:
+    def __init__(self, consumer: Consumer, entity: str, link: str, handed_max: int, news: Signal) -> None:
         self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
         self.handed: deque[str] = deque()  # deliver these before committing the consumer
-        self.committed = threading.Event()  # set after each unit of work that may give it something to do
-        self.on_commit: threading.Event | None = None  # set too, for a thread that serves several flows
+        self.news = news  # set after each unit of work that may give it something to do
         self._has_all = True  # it was handed all that is due in the current unit of work
-
-    def notify(self) -> None:
-        self.committed.set()
-        if self.on_commit is not None:
-            self.on_commit.set()
 
     def hand_over(self, work: Work) -> None:
         """Add the settled records that are due to `handed`, if there is room.  Call it before the work is written."""

@@ -8,7 +8,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.logs.cursors import Cursor, PageMissing
 from crdtsync.hub.records.merged import is_parking_key
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.store import state
@@ -68,20 +70,25 @@ class Source:
     def changed_keys(self, about: float = math.inf, *, only_foreign: bool = False) -> list[str]:
         """Of `about` so many of the next changes, or of those that other nodes have made.  Raises LogLost."""
         keys: dict[str, None] = {}
-        ends, self.is_behind = self._log.ends(self.entity), False
+        ends = self._log.ends(self.entity)
         if self.position.keys() - ends.keys():  # it cannot be known whether the segment had grown before it went
             raise LogLost
         if any(number > ends[segment].count for segment, number in self.position.items()):  # a successor was behind
             raise LogLost
-        for segment, end in ends.items():
-            number = end.count if only_foreign and self._log.is_own(segment) else self.position.get(segment, 0)
-            while number < end.count and len(keys) < about:
-                if (page := self._log.page(self.entity, segment, number)) is None:
-                    raise LogLost
-                keys |= dict.fromkeys(change.key for change in page.changed_records())
-                number += page.count
-            self.position[segment] = number
-            self.is_behind |= number < end.count
+        numbers = self.position | {
+            name: end.count for name, end in ends.items() if only_foreign and self._log.is_own(name)
+        }
+        cursor = Cursor(self.entity, "", {name: cursors.Position(each, each) for name, each in numbers.items()}, 0)
+        try:
+            for unread in cursor.pages(self._log, ends):
+                keys |= dict.fromkeys(change.key for change in unread.page.changed_records())
+                cursor.advance(unread)
+                if len(keys) >= about:
+                    break
+        except PageMissing:
+            raise LogLost from None
+        self.position = {segment: cursor.position(segment).next for segment in ends}
+        self.is_behind = cursor.backlog(ends) > 0
         return list(keys)
 
     def _records(self, rows: dict[str, bytes | None]) -> Records:

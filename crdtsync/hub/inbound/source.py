@@ -115,26 +115,26 @@ class Source:
 
     def catch_up(self, flow: Flow, waiting: Worker) -> Steps[None]:
         """Return after a complete poll that began after this call, if polls bring movements of the flow's entity."""
-        if self._polls_orders(flow):
+        if self.polls_orders(flow):
             yield from self._poller.await_poll(
                 self.workers["poll"], waiting, "Stock is corrected only after reading the orders"
             )
 
     def orders_read_until(self, flow: Flow) -> float:
         """The time before which every order that has changed one of the flow's levels has been read."""
-        until = self._poller.began_at if self._polls_orders(flow) else self._pipeline.clock.time()
+        until = self._poller.began_at if self.polls_orders(flow) else self._pipeline.clock.time()
         if "stream" in self.workers:
             until = min(until, self._pages.read_until)
         return until - self._lag
 
     def read_orders_until(self, flow: Flow, moment: float) -> None:
         """Ask for a poll if one would bring `orders_read_until` to this time.  Levels that wait share their polls."""
-        if self._polls_orders(flow) and self._pipeline.clock.time() >= max(
+        if self.polls_orders(flow) and self._pipeline.clock.time() >= max(
             moment + self._lag, self._poller.began_at + self._lag / 10
         ):
             self._poller.request()
 
-    def _polls_orders(self, flow: Flow) -> bool:
+    def polls_orders(self, flow: Flow) -> bool:
         return "poll" in self.workers and any(other.movements and other.entity == flow.entity for other in self._flows)
 
     def _reader_of(self, flow: Flow) -> Route:

@@ -1,15 +1,18 @@
-"""How far each one-way flow has delivered the change log.
+"""Reads the change log from a cursor.  Every follower of the log does it through `Cursor.pages`.
 
-A flow without a cursor follows the records' rows through the store's change feed; see `outbound/backlog.py`.
+A one-way flow stores its cursor.  One without follows the records' rows instead; see `outbound/backlog.py`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from crdtsync.hub.logs.change_log import ChangeLog, SegmentEnd
+from crdtsync.hub.logs.change_log import ChangeLog, LogPage, SegmentEnd
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import State
 
@@ -19,6 +22,30 @@ class Position(Struct, array_like=True, frozen=True):
 
     page: int = 0  # the first change of the page that has the next one
     next: int = 0
+
+
+Ends = Mapping[str, SegmentEnd]  # by segment, oldest first
+
+
+class PageMissing(Exception):
+    """Retention has removed the next page."""
+
+
+class UnreadPage(NamedTuple):
+    segment: str
+    position: Position  # of its first unread change
+    page: LogPage
+
+    @property
+    def start(self) -> int:
+        """Within the page."""
+        return self.position.next - self.position.page
+
+    def position_after(self, count: int | None = None) -> Position:
+        """After its first `count` changes, or after all."""
+        if count is not None and count < self.page.count:
+            return Position(self.position.page, self.position.page + count)
+        return Position(end := self.position.page + self.page.count, end)
 
 
 class Cursor(Struct, array_like=True):
@@ -32,6 +59,27 @@ class Cursor(Struct, array_like=True):
 
     def unread(self, segment: str, end: SegmentEnd) -> int:
         return max(end.count - self.position(segment).next, 0)
+
+    def backlog(self, ends: Ends) -> int:
+        return sum(self.unread(segment, end) for segment, end in ends.items())
+
+    def within(self, ends: Ends) -> Cursor:
+        """A copy, without the segments that are gone."""
+        return replace(self, positions={segment: self.position(segment) for segment in ends})
+
+    def pages(self, log: ChangeLog, ends: Ends) -> Iterator[UnreadPage]:
+        """The unread pages in order, one segment after the other.  It does not move.  Raises PageMissing."""
+        for segment, end in ends.items():
+            position = self.position(segment)
+            while position.next < end.count:
+                if (page := log.page(self.entity, segment, position.page)) is None:
+                    raise PageMissing
+                yield (unread := UnreadPage(segment, position, page))
+                position = unread.position_after()
+
+    def advance(self, unread: UnreadPage, count: int | None = None) -> None:
+        """Move past the first `count` changes of a page, or past all."""
+        self.positions[unread.segment] = unread.position_after(count)
 
 
 class Lag(NamedTuple):
@@ -55,19 +103,23 @@ def load_all(store: State) -> dict[str, Cursor]:
 
 def may_lack(store: State, cursor: Cursor, version: int) -> bool:
     """Whether the flow may not have delivered the change that gave a record this version.  Versions are times."""
-    log = ChangeLog(store)
-    for segment, end in log.ends(cursor.entity).items():
-        if cursor.unread(segment, end):
-            page = log.page(cursor.entity, segment, cursor.position(segment).page)
-            if page is None or min(each.version for each in page.changed_records()) <= version:
-                return True
-    return False
+    try:
+        return any(each.version <= version for page in _next_pages(store, cursor) for each in page.changed_records())
+    except PageMissing:
+        return True
 
 
 def lag(store: State, cursor: Cursor) -> Lag:
-    log, changes, oldest = ChangeLog(store), 0, store.clock.time()
+    changes, now = cursor.backlog(ChangeLog(store).ends(cursor.entity)), store.clock.time()
+    try:
+        oldest = min((page.committed for page in _next_pages(store, cursor)), default=now) if changes else now
+    except PageMissing:
+        oldest = 0
+    return Lag(changes, max(now - max(oldest, cursor.committed), 0))
+
+
+def _next_pages(store: State, cursor: Cursor) -> Iterator[LogPage]:
+    """The first unread one of each segment."""
+    log = ChangeLog(store)
     for segment, end in log.ends(cursor.entity).items():
-        if unread := cursor.unread(segment, end):
-            page = log.page(cursor.entity, segment, cursor.position(segment).page)
-            changes, oldest = changes + unread, min(oldest, page.committed if page else 0)
-    return Lag(changes, max(store.clock.time() - max(oldest, cursor.committed), 0) if changes else 0)
+        yield from (unread.page for unread in islice(cursor.pages(log, {segment: end}), 1))

@@ -1,44 +1,40 @@
-"""Delivers one flow: runs the records that are due through plan, write and confirm, at the pace of the flow's tier.
-
-The flow's backlog advances only past records that are delivered or are dead letters, so a target that is down loses
-nothing.
-"""
+"""One flow's stages: plan, write and confirm.  The loop in `loop.py` decides when they run."""
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from contextlib import closing, nullcontext
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
 
-from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.connector import Result
-from crdtsync.hub.core.pages import Item
+from crdtsync.hub.connector import Result, Unavailable
+from crdtsync.hub.core.pages import Item, Plan
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.gate import WITHHELD
 from crdtsync.hub.gate.survey import Surveyor
-from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.kit.connector_faults import check_events
-from crdtsync.hub.logs import queues
-from crdtsync.hub.outbound.backlog import Backlog, Due, has_position
+from crdtsync.hub.outbound.dues import Due, DueSource
+from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.first_copy import FirstCopy
 from crdtsync.hub.outbound.moves import Mover
-from crdtsync.hub.outbound.one_way import OneWay
+from crdtsync.hub.outbound.one_way import OneWay, RowSource
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.outbound.weights import fitting
 from crdtsync.hub.outbound.writer import Writer
-from crdtsync.hub.store import state
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store.pii import masked
-from crdtsync.hub.tasks.worker import WAKE, Worker, backoff
+from crdtsync.hub.tasks.steps import Signal, Steps
+from crdtsync.hub.tasks.worker import Worker, backoff
 
 if TYPE_CHECKING:
     from crdtsync.hub.tracing.outbound import DeliverySpans
 
 log = logging.getLogger("crdtsync.hub")
 
-LINGER = 0.02  # s for which the normal tier lets changes gather
 MOVING_SECONDS = 0.5  # of renames between two batches of other records
 STALE_ROUNDS = 3  # then a record that keeps changing in the system waits for the next batch
 OUTCOMES = {"ok": "delivered", "retry": "retried", "stale": "retried", "rejected": "dead"}  # by a result's status
@@ -48,229 +44,279 @@ class Interrupted(Exception):
     """The worker was stopped or paused in the middle of a batch."""
 
 
+class Postponed(Unavailable):
+    """A plan needs something that has yet to come.  The loop plans again after `wait`, or else after a moment."""
+
+    def __init__(self, message: str, wait: Steps[None] | None = None) -> None:
+        super().__init__(message)
+        self.wait = wait
+
+
+class FlowUnavailable(Unavailable):
+    """A call for one flow has failed.  Its table may be at fault, or the whole system."""
+
+    def __init__(self, flow: str, error: Unavailable) -> None:
+        super().__init__(str(error), retry_after=error.retry_after)
+        self.flow = flow
+
+
+class Planner(Protocol):
+    """Turns keys into items, and stores what became of those.  `OneWay` has the rules of the methods."""
+
+    failures: Failures
+
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan: ...
+
+    def sending(self, items: list[Item]) -> None: ...
+
+    def unanswered(self, items: list[Item]) -> None: ...
+
+    def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None: ...
+
+
+@dataclass
+class FlowParts:
+    """What a `Delivery` is built from.  A feature can replace a part, or add to the lists."""
+
+    pipeline: Pipeline
+    route: Route
+    source: Source  # of its system
+    worker: Worker  # which has its connector and its status
+    first_copy: FirstCopy
+    planner: Planner
+    dues: DueSource
+    is_ordered: bool  # it is written in transactions
+    holds: list[Callable[[], object]]  # it writes nothing while one of these returns a true value
+    chores: list[Callable[[], Steps[bool]]]  # they run before each of its turns, and return whether they have more
+
+
 class Delivery:
-    def __init__(self, pipeline: Pipeline, route: Route, source: Source) -> None:
-        flow = route.flow
-        self._pipeline, self.route, self._flow, self._source = pipeline, route, flow, source
-        self.worker = Worker(pipeline, queues.outbox(flow.name), self._run, flow.system, [flow])
-        self._planner = TwoWay(pipeline, route) if route.two_way else OneWay(pipeline, route)
-        self._writer = Writer(flow, self._planner, self.worker)
-        self._mover = Mover(pipeline, route, self._planner, self.worker, source) if route.moves_rows else None
-        self._judge: Judge | None = None
-        if isinstance(self._planner, TwoWay) and route.offers:
-            self._judge = Judge(pipeline, route, self._planner.levels, source)
-        self.first_copy = FirstCopy(pipeline, route)
-        self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in source.surveyed)
-        self._has_noted_first_copy = False
-        self._moving = False  # the mover has more to do
-        self._size = min(flow.batch_size, max(1, int(flow.rate))) if flow.rate else flow.batch_size
-        self._serving = False  # the last look at the operators' requests found some
-        self._spans = spans_of(pipeline, route)
-        # A new flow's first copy has no latency, however old its records are.
-        self._first_started = 0 if has_position(pipeline.state, route) else pipeline.clock.time()
+    """Only one loop at a time uses it."""
+
+    def __init__(self, parts: FlowParts) -> None:
+        pipeline, route, flow = parts.pipeline, parts.route, parts.route.flow
+        self.route, self.flow, self.worker, self.first_copy = route, flow, parts.worker, parts.first_copy
+        self.dues, self.failures = parts.dues, parts.planner.failures
+        self.size, self.is_ordered = flow.records_at_once, parts.is_ordered
+        self.news = Signal()
+        self.is_new = True  # it has not had a turn since it was opened
+        self.is_unfinished = False  # it needs another turn even without news
+        self.was_left_out = False  # since it has last delivered all that was due: it was paused, or set apart
         self.delivered_until = 0.0  # every change that was stored before this time is delivered or a dead letter
+        # Its plans read only the store, so that they can be made under the pipeline's lock.
+        self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
+        self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
+        self._writer = Writer(flow, self.failures, parts.worker)
+        self._mover: Mover | None = None
+        if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
+            self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
+        self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in parts.source.surveyed)
+        self._spans = _spans_of(pipeline, route)
+        self._has_noted_first_copy = self._is_moving = self._has_places = False
+        self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
 
-    # -- the pace
+    # -- before and after a turn
 
-    def _run(self, worker: Worker) -> None:
-        self._survey()
-        if self._is_held():
-            worker.state = "waiting"
-            worker.sleep(WAKE / 4)
-            return
-        try:
-            with (
-                closing(Backlog(self._pipeline, self.route)) as backlog,
-                closing(queues.Reader(self._pipeline.state, queues.outbox(self._flow.name))) as requests,
-            ):
-                self._follow(backlog, requests)
-        except Interrupted:
-            pass
-        finally:
-            self._pipeline.backpressure.note_idle([self._flow.name])
+    def survey(self) -> None:
+        """Go on noting the rows that the target has, if it is new to the hub."""
+        with self._blamed():
+            self._surveyor.advance(lambda: self.worker.connector)
 
-    def _follow(self, backlog: Backlog, requests: queues.Reader) -> None:
-        next_batch = next_request = 0.0
-        while not self.worker.stopping:
-            now = self._pipeline.clock.monotonic()
-            if now > next_request or self._serving:
-                next_request = now + WAKE / 2
-                self._go_on()
-                self._serve(requests)
-                if self._judge is not None and self._judge.run(self.worker.connector):
-                    next_request = now
-            if now < next_batch:
-                self.worker.sleep(0 if self._serving else min(WAKE, next_batch - now))
-            else:
-                due = self._deliver_next_batch(backlog)
-                next_batch = self._pipeline.clock.monotonic() + self._pause_after(due)
+    def may_write(self) -> bool:
+        return self._surveyor.is_done and not any(holds() for holds in self._parts.holds)
 
-    def _deliver_next_batch(self, backlog: Backlog) -> Due | None:
-        flow, behind = self._flow, self._pipeline.backpressure._behind
-        asked = self._pipeline.clock.time()
-        is_busy = flow.name in behind or self._serving or self._moving
-        due = backlog.next(0 if flow.tier == "batch" or is_busy else WAKE)
-        if due is not None:
-            self._go_on()
-            if flow.tier != "critical":
-                self.worker.block(self.worker.yield_to_critical())
-            elif due.more and not flow.rate and not self.worker.failures:
-                behind.add(flow.name)
-            self._deliver(due.keys)
-            backlog.commit()
-        self._move_rows()
-        if due is None or not due.more:
-            behind.discard(flow.name)
-            self.delivered_until = self.delivered_until if self._moving else asked
-            self._note_first_copy()
-        return due
+    def open(self, on_news: Signal) -> None:
+        self.news, self.is_new = Signal(on_news), True
+        self.dues.open(self.news)
 
-    def _survey(self) -> None:
-        self._surveyor.advance(lambda: self.worker.connector)
+    def close(self) -> None:
+        self._postponed = None
+        self._pipeline.backpressure.note_idle([self.flow.name])
+        self.dues.close()
 
-    def _note_first_copy(self) -> None:
+    def begin_turn(self, due: Due) -> Steps[None]:
+        has_chores = False
+        for chore in self._parts.chores:
+            with self._blamed():
+                has_chores |= yield from chore()
+        self.news.clear()
+        self.dues.take_requests(due)
+        due.has_more |= has_chores
+
+    def end_turn(self, due: Due, asked: float) -> None:
+        """All of `due`, which was taken after the time `asked`, is delivered."""
+        self.dues.commit()
+        self.is_new = False
+        if self._mover is not None and self._mover.freed:
+            self._mover.delivered()
+        if due.is_all and not self._is_moving:
+            self.delivered_until, self.was_left_out = asked, False
+        elif due.share is not None and due.share.pages and not self._is_moving:
+            self.delivered_until = max(self.delivered_until, min(due.share.pages[-1].committed, asked))
         self.first_copy.note(self.delivered_until)
         if self.first_copy.is_done and not self._has_noted_first_copy:
             self._surveyor.note_delivered()
             self._has_noted_first_copy = True
+        due.has_more |= self._is_moving
+        self.is_unfinished = due.has_more or not due.is_all or self._has_places or self.failures.may_be_cured
 
-    def _move_rows(self) -> None:
-        """Carry out renames for a while, and deliver the records that have waited for them."""
-        if (mover := self._mover) is None:
-            return
-        deadline, self._moving = self._pipeline.clock.monotonic() + MOVING_SECONDS, mover.advance()
-        while self._moving and self._pipeline.clock.monotonic() < deadline:
-            self._go_on()
-            self._moving = mover.advance()
-        if mover.freed:
-            self._deliver(list(mover.freed))
-            mover.delivered()
+    # -- renames
 
-    def _pause_after(self, due: Due | None) -> float:
-        if self._moving:
-            return 0
-        if self._flow.tier == "batch" and due is None:
-            return self._flow.every
-        if self._flow.tier == "normal" and due is not None and not due.more:
-            return LINGER
-        return 0
+    def notice_renames(self, due: Due) -> bool:
+        """Whether any of the flow's rows may have to change its key."""
+        if self._mover is None:
+            return False
+        places = Places(Work(self._pipeline.state), self.route)
+        self._has_places = places.any or self._is_moving
+        if self._has_places:
+            self._mover.notice(places.among(due.keys))
+            self._mover.notice(places.among(due.forced), force=True)
+        return self._has_places
 
-    def _go_on(self) -> None:
-        if self.worker.stopping or self.worker.paused or self._is_held():
-            raise Interrupted
+    def move_rows(self, due: Due) -> Steps[None]:
+        """Carry out renames for a while.  The records that have waited for them become due."""
+        assert self._mover is not None
+        clock = self._pipeline.clock
+        deadline = clock.monotonic() + MOVING_SECONDS
+        with self._blamed():
+            self._is_moving = yield from self._mover.advance()
+            while self._is_moving and clock.monotonic() < deadline and self.may_write() and not self.worker.stopping:
+                self._is_moving = yield from self._mover.advance()
+        if self._mover.freed:
+            due.keys = list(dict.fromkeys([*due.keys, *self._mover.freed]))
 
-    def _is_held(self) -> bool:
-        if why_writes_wait(self._pipeline, self._flow):
-            return True
-        if self.route.two_way:
-            return not self._source.may_write(self._flow)
-        return not self._surveyor.is_done
+    # -- plan
 
-    def _serve(self, requests: queues.Reader) -> None:
-        """Deliver a batch of the records that an operator has asked for."""
-        if entries := self._take_requests(requests):
-            self._deliver(list(dict.fromkeys(key for _, entry in entries for key in entry["keys"])), force=True)
-            requests.done(entries)
+    def plan(self, keys: Sequence[str], rows: RowSource | None, planned: list[Item], *, force: bool) -> list[Item]:
+        """`rows` reads the records of a one-way flow.  `planned` are items still under way.  Raises Postponed."""
+        if not (planned and self.route.two_way):
+            return self._plan(keys, rows, force)
+        with self._pipeline.lock if self.plans_at_once else nullcontext():
+            items = self._plan(keys, rows, force)
+            self._pipeline.in_flight.items[self.route.link_prefix] = [*planned, *items]
+        return items
 
-    def _take_requests(self, requests: queues.Reader) -> list[tuple[str, dict[str, Any]]]:
-        rows, counter = self._pipeline.state.rows, state.FORCED + self._flow.name
-        entries = requests.take(self._flow.batch_size)
-        if entries and not self._serving:  # once for a run of requests, such as a backfill
-            rows.put(counter, rows.get(counter, 0) + 1)
-        self._serving = bool(entries)
-        return entries
-
-    # -- the stages
-
-    def _deliver(self, keys: list[str], *, force: bool = False) -> None:
-        """Return once each record is delivered or a dead letter.  Every attempt sends the record as it is then."""
-        start = 0
-        while start < len(keys):
-            size = 1 if self.worker.state == "open" else self._size  # a half-open breaker probes with one record
-            size = fitting(self._pipeline.state.rows, self._flow.entity, keys[start : start + size])
-            remaining, attempts = keys[start : start + size], Counter[str]()
-            while remaining:
-                remaining = self._attempt(remaining, attempts, force)
-            start += size
-
-    def _attempt(self, keys: list[str], attempts: Counter[str], force: bool) -> list[str]:
-        """Returns the keys to try again, after the wait that they need."""
-        spans, items = self._spans, self._plan(keys, force)
-        if spans:
-            spans.start(keys, [item.write for item in items], attempts, force)
-        if not items:
-            return []
-        if self._flow.dry_run:
-            self._log_dry_run(items)
-            return []
-        with spans.sending(len(items)) if spans else nullcontext():
-            results = self._writer.write(items)
-        again, delay = self._count_attempts(items, results, attempts)
-        self._planner.confirm(items, results, attempts)
-        self._measure(items, results, force)
-        if spans:
-            spans.end([item.write for item in items], results)
-        if delay:
-            self._pipeline.backpressure.note_idle([self._flow.name])
-            self.worker.sleep(delay)
-            self._go_on()
-        return again
-
-    def _plan(self, keys: list[str], force: bool) -> list[Item]:
-        """Make the reads that a first plan asks for, and plan again."""
-        plan = self._planner.plan(keys, force=force)
-        if self._mover is not None:
+    def _plan(self, keys: Sequence[str], rows: RowSource | None, force: bool) -> list[Item]:
+        postponed, self._postponed = self._postponed, None
+        if postponed is not None and postponed[0] == list(keys):
+            plan = self._planner.plan(keys, force=force, earlier=postponed[1])
+        elif rows is not None and isinstance(self._planner, OneWay):
+            plan = self._planner.plan(keys, force=force, read=rows)
+        else:
+            plan = self._planner.plan(keys, force=force)
+        if self._mover is not None and plan.placed:
             self._mover.notice(plan.placed, force=force)
-        if not (plan.refs or plan.catch_up):
-            return plan.items
-        if plan.refs and self.worker.connector.can("fetch"):
-            events = self.worker.connector.fetch(self._flow, plan.refs)
-            check_events(events, "fetch")
-            self._source.take_fetched(self._flow, events)
-        if plan.catch_up:
-            self._pipeline.backpressure.note_idle([self._flow.name])
-            self.worker.block(self._source.catch_up(self._flow, self.worker))
-            self._go_on()
-        return self._planner.plan(keys, force=force, earlier=plan).items
+            self._has_places = True
+            self.news.set()
+        if plan.refs or plan.catch_up:
+            self._read_first(keys, plan)
+            plan = self._planner.plan(keys, force=force, earlier=plan)
+        if self.flow.dry_run:
+            self._log_dry_run(plan.items)
+            return []
+        if plan.items:
+            self._planner.sending([item for item in plan.items if not item.error])
+        return plan.items
 
-    def _count_attempts(
-        self, items: list[Item], results: list[Result], attempts: Counter[str]
-    ) -> tuple[list[str], float]:
-        """(the keys to try again, seconds to wait before).  A result that has no attempt left becomes `rejected`."""
-        again, delay = [], 0.0
-        for index, result in enumerate(results):
-            if result.status == "ok":
-                continue
-            key = items[index].write.key
-            attempts[key] += 1
-            if result.status == "retry" and attempts[key] >= self._flow.attempts:
-                results[index] = Result("rejected", f"Gave up after {attempts[key]} attempts: {result.reason}")
-            elif result.status == "retry":
-                again.append(key)
-                delay = max(delay, result.retry_after, backoff(self._flow, attempts[key], self._pipeline.clock.random))
-            elif result.status == "stale" and attempts[key] < STALE_ROUNDS:
-                again.append(key)
-                delay = max(delay, result.retry_after)
-        return again, delay
+    def _read_first(self, keys: Sequence[str], plan: Plan) -> None:
+        """Make the reads that a plan asks for.  Raises Postponed for those that another task makes."""
+        source = self._parts.source
+        with self._blamed():
+            if plan.refs and self.worker.connector.can("fetch"):
+                events = self.worker.connector.fetch(self.flow, plan.refs)
+                check_events(events, "fetch")
+                source.take_fetched(self.flow, events)
+        if plan.catch_up and source.polls_orders(self.flow):
+            self._postponed = list(keys), plan
+            raise Postponed("The system has to be polled first.", source.catch_up(self.flow, self.worker))
 
     def _log_dry_run(self, items: list[Item]) -> None:
-        flow = self._flow
+        flow = self.flow
         for item in items:
             what = "delete" if item.write.deleted else f"write {masked(item.values)!r:.2000} to"
             log.info("%s (dry run) would %s %s:%s", flow.name, what, flow.entity, item.write.key)
         self._pipeline.stats.count(flow.name, "out", "dry_run", len(items))
 
-    def _measure(self, items: list[Item], results: list[Result], force: bool) -> None:
-        stats, name, now = self._pipeline.stats, self._flow.name, self._pipeline.clock.time()
+    # -- write
+
+    def keep_rate(self, count: int) -> Steps[None]:
+        return self._writer.keep_rate(count)
+
+    def traced(
+        self, keys: list[str], items: list[Item], attempts: Counter[str], *, force: bool
+    ) -> AbstractContextManager[None]:
+        """Around all calls of `send` that take effect together."""
+        if self._spans is None:
+            return nullcontext()
+        self._spans.start(keys, [item.write for item in items], attempts, force)
+        return self._spans.sending(len(items)) if items else nullcontext()
+
+    def send(self, items: list[Item]) -> list[Result]:
+        """Raises FlowUnavailable and TransactionRefused."""
+        with self._blamed():
+            return self._writer.send(items)
+
+    def unanswered(self, items: list[Item]) -> None:
+        self._planner.unanswered([item for item in items if not item.error])
+
+    @contextmanager
+    def _blamed(self) -> Iterator[None]:
+        try:
+            yield
+        except Unavailable as error:
+            raise FlowUnavailable(self.flow.name, error) from error.__cause__ or error
+
+    # -- confirm
+
+    def confirm(
+        self, items: list[Item], results: list[Result], attempts: Counter[str], repeated: set[str]
+    ) -> tuple[list[str], float]:
+        """(the keys to try again, seconds to wait before).  The `repeated` keys stand for no new change."""
+        outcome = self._count_attempts(items, results, attempts)
+        self._planner.confirm(items, results, attempts)
+        if self._spans:
+            self._spans.end([item.write for item in items], results)
+        self._measure(items, results, repeated)
+        self.worker.succeeded()
+        return outcome
+
+    def _count_attempts(
+        self, items: list[Item], results: list[Result], attempts: Counter[str]
+    ) -> tuple[list[str], float]:
+        """A result that has no attempt left becomes `rejected`."""
+        again, delay, flow = [], 0.0, self.flow
+        for index, result in enumerate(results):
+            if result.status == "ok":
+                continue
+            key = items[index].write.key
+            attempts[key] += 1
+            # No later batch makes up for a single change.
+            is_retry = result.status == "retry" or (result.status == "stale" and flow.deliver == "changes")
+            if is_retry and attempts[key] >= flow.attempts:
+                results[index] = Result("rejected", f"Gave up after {attempts[key]} attempts: {result.reason}")
+            elif is_retry:
+                again.append(key)
+                delay = max(delay, result.retry_after, backoff(flow, attempts[key], self._pipeline.clock.random))
+            elif result.status == "stale" and attempts[key] < STALE_ROUNDS:
+                again.append(key)
+                delay = max(delay, result.retry_after)
+        return again, delay
+
+    def _measure(self, items: list[Item], results: list[Result], repeated: set[str]) -> None:
+        """A dead letter that is refused again does not count again."""
+        stats, name, now = self._pipeline.stats, self.flow.name, self._pipeline.clock.time()
+        pairs = list(zip(items, results, strict=True))
+        if repeated and self.is_ordered:
+            results = [result for item, result in pairs if not (result.curable and item.write.key in repeated)]
         for status, number in Counter([result.status for result in results if result is not WITHHELD]).items():
             stats.count(name, "out", OUTCOMES[status], number)
-        if not force:
-            delivered = [item for item, result in zip(items, results, strict=True) if result.status == "ok"]
-            times, first = [item.write.time for item in delivered], self._first_started
-            stats.latency(name, "total", [now - changed_at for changed_at in times if changed_at >= first])
+        if repeated:
+            pairs = [(item, result) for item, result in pairs if item.write.key not in repeated]
+        times, first = [item.write.time for item, result in pairs if result.status == "ok"], self.dues.measures_from
+        stats.latency(name, "total", [now - changed_at for changed_at in times if changed_at >= first])
 
 
-def spans_of(pipeline: Pipeline, route: Route) -> DeliverySpans | None:
+def _spans_of(pipeline: Pipeline, route: Route) -> DeliverySpans | None:
     if pipeline.spans is None or route.flow.dry_run:
         return None
     from crdtsync.hub.tracing.outbound import DeliverySpans

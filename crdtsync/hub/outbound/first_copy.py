@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from crdtsync.hub.commerce.actions.starts import is_backfilled
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.backlog import has_position
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 COPIED = state.ROOT + "copied/"  # + flow: its fingerprint, once it has delivered what its sources had at first
 BEGUN = ""  # in its place until then
@@ -25,7 +25,7 @@ class FirstCopy:
             stored = route.fingerprint if has_position(pipeline.state, route) else BEGUN
             self._rows.put(COPIED + route.flow.name, stored)
         self.is_done = stored == route.fingerprint
-        self._unread = [] if self.is_done else [each for each in pipeline.routes.values() if self._is_scanned(each)]
+        self._unread = [] if self.is_done else list(filter(self._is_scanned, pipeline.routes.values()))
         self._read_at = 0.0  # when the last of those backfills was seen to be complete
 
     def _is_scanned(self, source: Route) -> bool:
@@ -46,3 +46,7 @@ class FirstCopy:
         if not self.is_done and self.is_read() and delivered_until >= self._read_at:
             self._rows.put(COPIED + self._route.flow.name, self._route.fingerprint)
             self.is_done = True
+
+
+def is_backfilled(store: State, source: Route) -> bool:
+    return bool(store.rows.get(state.BACKFILLS + source.flow.name, {}).get("complete") == source.fingerprint)

@@ -31,6 +31,7 @@ from crdtsync.hub.records.places import Move, Places, Refusal
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
+from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import Worker
 
 KEYS_AT_ONCE = 200  # whose places fit into one batch of the store
@@ -42,14 +43,14 @@ SILENCE_SECONDS = 30.0  # then a shop's move needs no webhook any more, and a pa
 
 
 class Mover:
-    """Of one flow.  Only the flow's own thread uses it."""
+    """Of one flow.  Only the flow's loop uses it."""
 
     def __init__(
         self, pipeline: Pipeline, route: Route, planner: OneWay | TwoWay, worker: Worker, source: Source
     ) -> None:
         self._pipeline, self._route, self._flow, self._planner = pipeline, route, route.flow, planner
         self.failures, self._worker, self._source = planner.failures, worker, source
-        self._writer = Writer(route.flow, self, worker)
+        self._writer = Writer(route.flow, planner.failures, worker)
         self._size = min(KEYS_AT_ONCE, route.flow.batch_size)
         self._agenda: dict[str, None] = {}  # the keys whose places to look at
         self._review: Iterator[str] | None = None
@@ -65,7 +66,7 @@ class Mover:
             self._attempts.clear()
         self._agenda |= dict.fromkeys(keys)
 
-    def advance(self) -> bool:
+    def advance(self) -> Steps[bool]:
         """Make one batch of moves.  Returns whether there was anything to look at."""
         places = Places(Work(self._pipeline.state), self._route)
         if not places.any:
@@ -78,7 +79,7 @@ class Mover:
             items = {key: item for key in keys if (item := self._look_at(work, key, walked))}
         for deleted in (True, False):
             if batch := {key: item for key, item in items.items() if item.write.deleted == deleted}:
-                self._send(batch)
+                yield from self._send(batch)
         return True
 
     def delivered(self) -> None:
@@ -208,10 +209,13 @@ class Mover:
 
     # -- write
 
-    def _send(self, batch: dict[str, Item]) -> None:
+    def _send(self, batch: dict[str, Item]) -> Steps[None]:
         """`batch` is by the rows' present keys."""
         self.notice(list(batch))  # to repeat them if the write fails, and to go on from the keys that it frees
-        results = self._writer.write(list(batch.values()))
+        yield from self._writer.keep_rate(len(batch))
+        self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
+        results = self._writer.send(list(batch.values()))  # if it fails, the moves stay stored and are repeated
+        self._worker.succeeded()
         with self._pipeline.work() as work:
             work.atomic = True
             for (key, item), result in zip(batch.items(), results, strict=True):
@@ -224,23 +228,19 @@ class Mover:
             ]
             self._source.take_fetched(self._flow, [event for event in moved if event is not None])
         elif self._route.two_way:
-            self._await_echoes([key for key, result in zip(batch, results, strict=True) if result.status == "ok"])
+            yield from self._await_echoes(
+                [key for key, result in zip(batch, results, strict=True) if result.status == "ok"]
+            )
         if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
-            self._worker.sleep(delay)
+            yield delay
 
-    def sending(self, items: list[Item]) -> None:
-        self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
-
-    def unanswered(self, items: list[Item]) -> None:
-        """The moves stay stored, so they are repeated."""
-
-    def _await_echoes(self, keys: list[str]) -> None:
+    def _await_echoes(self, keys: list[str]) -> Steps[None]:
         deadline = self._pipeline.clock.monotonic() + ECHO_SECONDS
         while keys and self._pipeline.clock.monotonic() < deadline and not self._worker.stopping:
             if Places(Work(self._pipeline.state), self._route).get(keys[-1]).move is None:
                 keys.pop()
             else:
-                self._worker.sleep(ECHO_POLL)
+                yield ECHO_POLL
 
     # -- confirm
 

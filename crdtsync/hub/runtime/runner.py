@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import logging
 import os
-from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub.commerce.actions.starts import note_starts
-from crdtsync.hub.commerce.shops import is_action
+from crdtsync.hub.commerce.deliveries import extend
+from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config import load
-from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.core.layouts import Standing
 from crdtsync.hub.core.pipeline import Pipeline
@@ -24,11 +23,8 @@ from crdtsync.hub.inbound.webhooks import WebhookApp
 from crdtsync.hub.kept.restorer import restorers
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.stats import Totals
-from crdtsync.hub.outbound.actions.delivery import ActionDelivery
-from crdtsync.hub.outbound.changes.delivery import ChangeDelivery
-from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.outbound.flows import OutboundFlows
 from crdtsync.hub.outbound.ordered.joint import JointWriter
-from crdtsync.hub.outbound.ordered.writers import DatabaseWriters
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.strays import look_for_strays
@@ -282,17 +278,9 @@ class Hub:
                 found.append(Worker(pipeline, "strays", partial(look_for_strays, self.config)))
             return found
         source = Source(pipeline, role, self._exchange)
-        routes = [route for route in pipeline.routes.values() if route.flow.system == role and route.flow.outbound]
-        states = [route for route in routes if route.flow.deliver == "state"]
-        with closing(new_connector(pipeline.config, role)) as connector:
-            ordered = [route for route in states if connector.can("transaction") and not route.flow.dry_run]
-        database = DatabaseWriters(pipeline, ordered, source, self._exchange)
-        deliveries: dict[str, Delivery] = {}
-        for route in states:
-            kind = ActionDelivery if is_action(pipeline.config, route.flow) else Delivery
-            deliveries[route.flow.name] = database.members.get(route.flow.name) or kind(pipeline, route, source)
-        workers = [*source.workers.values(), *database.workers, *(delivery.worker for delivery in deliveries.values())]
-        workers += [ChangeDelivery(pipeline, route).worker for route in routes if route.flow.deliver == "changes"]
+        outbound = OutboundFlows(pipeline, role, source, self._exchange, extend, WholeDocuments(pipeline))
+        deliveries = {name: each for name, each in outbound.deliveries.items() if each.flow.deliver == "state"}
+        workers = [*source.workers.values(), *outbound.workers]
         if self.partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
             writer = JointWriter(pipeline, self.partitions.exchange, role, joint).worker
             writer.has_record = self.partitions.has_record

@@ -61,7 +61,7 @@ class _Lane:
     """The scheduler's lock guards it."""
 
     def __init__(self, lock: threading.Lock) -> None:
-        self.due: dict[Task, float] = {}  # infinity during a task's step, unless it is woken meanwhile
+        self.due: dict[Task, float] = {}  # infinity during a task's step, and while it only waits for a signal
         self._queue: list[tuple[float, int, Task]] = []  # a heap; an entry is obsolete unless `due` has its time
         self._changed, self._serial = threading.Condition(lock), itertools.count()
 
@@ -78,6 +78,7 @@ class _Lane:
     def take(self) -> Task:
         """Wait for the next task that is due."""
         while True:
+            self._changed.wait_for(lambda: self._queue)
             at, _, task = self._queue[0]
             if self.due.get(task) != at:
                 heapq.heappop(self._queue)

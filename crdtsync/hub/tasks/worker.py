@@ -71,7 +71,7 @@ class Worker(Task):
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
         self.details: dict[str, Any] = {}  # what its job adds to its status
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
-        self.lender: Callable[[], Worker | None] = lambda: None  # a thread that does its job now, if any
+        self.lender: Worker | None = None  # that does its job for now
         self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
         self.guard: Guard | None = None  # of its system, if that can tell who it is.  Set it before `start`
         self.stand_in: Connector | None = None  # while it is set, `connector` returns it
@@ -85,7 +85,7 @@ class Worker(Task):
 
         Raises Unavailable if the system cannot be shown to be the one that the hub knows.
         """
-        if (lender := self.lender()) is not None:
+        if (lender := self.lender) is not None:
             return lender.connector
         if self.stand_in is not None:
             return self.stand_in
@@ -135,17 +135,21 @@ class Worker(Task):
     def yield_to_critical(self) -> Steps[None]:
         return self.pipeline.backpressure.give_way(self)
 
-    def block(self, steps: Steps[None]) -> None:
-        for wait in steps:
-            self.sleep(min(wait.seconds, 0.005) if isinstance(wait, tuple) else wait)
-
     def succeeded(self) -> None:
         if self.failures:
             log.info("%s works again", self.name)
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, self.clock.time()
 
+    def show(self, state: str) -> None:
+        """For a job that finds by itself that it is `paused` or `waiting`.  An empty state ends both."""
+        if state or self.state in ("paused", "waiting"):
+            self.state = state or ("retrying" if self.failures else "running")
+
     def status(self) -> dict[str, Any]:
-        status = {"state": self.state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
+        state = self.state
+        if (lender := self.lender) is not None and (lender.state == "waiting" or self._is_in_doubt):
+            state = "paused" if self.paused else "waiting"
+        status = {"state": state, "error": self.error, "failures": self.failures, "succeeded": self.succeeded_at}
         return status | self.details
 
     def disconnect(self) -> None:
@@ -160,7 +164,9 @@ class Worker(Task):
         current_term.set(self.term)
         while not self.stopping:
             try:
-                if self.paused:
+                if self.lender is not None:
+                    yield from self._job(self) or ()
+                elif self.paused:
                     self.state = "paused"
                     self.disconnect()
                     yield WAKE
@@ -172,7 +178,7 @@ class Worker(Task):
                     self.state = "waiting"
                     yield WAKE / 4
                 else:
-                    self.state = self.state if self.failures else "running"
+                    self.show("")
                     yield from self._job(self) or ()
                     yield 0
             except errors.Closed:

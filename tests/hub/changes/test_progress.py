@@ -191,7 +191,7 @@ def test_a_dry_run_sends_nothing(hub, systems, caplog):
     caplog.set_level("INFO", "crdtsync.hub")
     running = ready(hub(hub_file("dry_run = true")))
     put_statuses(systems, "A", "new", "paid")
-    assert sent(running, systems) == [] and caplog.text.count("(dry run) would send") == 2
+    assert sent(running, systems) == [] and caplog.text.count("(dry run) would") == 2
 
 
 def test_a_rate_bounds_each_batch(hub, systems):

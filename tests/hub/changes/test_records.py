@@ -12,7 +12,7 @@ from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.operations import actions
-from crdtsync.hub.outbound.changes import delivery, images
+from crdtsync.hub.outbound.changes import dues, images
 from crdtsync.hub.store import state
 from tests.hub.changes.support import HOOK, emit_page, hub_file, put_statuses, read_all, sent, statuses
 from tests.hub.helpers import flow, ready, rows, system, until
@@ -99,7 +99,7 @@ def by_key(changes):
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))])
 def test_a_backlog_is_rebuilt_exactly_while_the_records_go_on_changing(hub, systems, monkeypatch, seed, keys_max):
     monkeypatch.setattr(images, "KEYS_MAX", keys_max)
-    monkeypatch.setattr(delivery, "READ_MIN", 3)
+    monkeypatch.setattr(dues, "READ_MIN", 3)
     running, chance = paused(ready(hub(hub_file("batch_size = 3")))), random.Random(seed)
     events, expected = random_history(chance, 150)
     while events:

@@ -9,8 +9,8 @@ import pytest
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.operations import actions, status
-from crdtsync.hub.outbound import first_copy
-from crdtsync.hub.outbound.ordered import retries, writers
+from crdtsync.hub.outbound import first_copy, flows
+from crdtsync.hub.outbound.ordered import retries
 from tests.hub.helpers import until
 from tests.hub.ordering.support import ORDERS, await_equal, hub_file, letters, series
 
@@ -197,7 +197,7 @@ def test_a_flow_that_fails_is_paused_or_has_its_own_pace_stops_no_other(source, 
 
 @pytest.mark.long
 def test_a_locked_table_is_set_apart(source, database, hub, monkeypatch):
-    monkeypatch.setattr(writers, "SLOW_SECONDS", 0.1)
+    monkeypatch.setattr(flows, "SLOW_SECONDS", 0.1)
     target, tables = database("postgres"), ["locked", "plain"]
     target.settings = target.settings.replace(" }", ', timeout = "1s" }')
     for each in source, target:

@@ -11,12 +11,18 @@ from crdtsync.hub.connectors.sqlite import database as sqlite_database
 from crdtsync.hub.logs import boundaries, cursors
 from crdtsync.hub.operations import actions
 from crdtsync.hub.outbound import first_copy
-from crdtsync.hub.outbound.ordered import finder, group, pieces, window
+from crdtsync.hub.outbound.loop import DeliveryLoop
+from crdtsync.hub.outbound.ordered import finder, window
 from crdtsync.hub.outbound.ordered.transaction import Transaction
 from tests.hub.helpers import ready, until
 from tests.hub.ordering.support import ORDERS, await_equal, contents, hub_file, letters, series
 
 TABLES = ["lines", "orders"]
+
+
+def has_written(transaction):
+    results = (result for part in transaction.parts.values() for result in part.results.values())
+    return any(result.status == "ok" for result in results)
 
 
 class Copy:
@@ -31,7 +37,7 @@ class Copy:
 
         def write_and_look(transaction, connector):
             write(transaction, connector)
-            if transaction.has_written and "copy.lines" in transaction.parts:
+            if has_written(transaction):
                 self.commits.append(contents(target, TABLES))
 
         monkeypatch.setattr(Transaction, "write", write_and_look)
@@ -47,10 +53,16 @@ class Copy:
 
     def hold(self, monkeypatch):
         """Keep both flows from writing until the returned function is called."""
-        turn, waiting = group.Group.turn, []
-        monkeypatch.setattr(group.Group, "turn", lambda *_: waiting.append(True))
+        turn, waiting = DeliveryLoop.turn, []
+
+        def rest(*_):
+            waiting.append(True)
+            yield 0.01
+            return True
+
+        monkeypatch.setattr(DeliveryLoop, "turn", rest)
         until(lambda: waiting)
-        return lambda: monkeypatch.setattr(group.Group, "turn", turn)
+        return lambda: monkeypatch.setattr(DeliveryLoop, "turn", turn)
 
     def logged(self):
         return sum(end.count for _, _, end in self.running.pipeline.change_log.segments())
@@ -127,8 +139,13 @@ def test_a_page_that_was_stored_in_part_is_held_back_across_a_restart(copy, monk
     until(lambda: copy.running.node.get("lines:1001"))
     copy.running.stop()
     copy.start()
-    turn, turns = group.Group.turn, []
-    monkeypatch.setattr(group.Group, "turn", lambda *given: turns.append(turn(*given)))
+    turn, turns = DeliveryLoop.turn, []
+
+    def counted(*given):
+        turns.append((yield from turn(*given)))
+        return turns[-1]
+
+    monkeypatch.setattr(DeliveryLoop, "turn", counted)
     until(lambda: len(turns) > 1)
     assert not copy.commits
     monkeypatch.setattr(batches.Committer, "_write", write)
@@ -147,7 +164,7 @@ def test_the_rest_of_a_transaction_is_not_awaited_for_ever(copy, monkeypatch):
     until(lambda: copy.target.rows("SELECT status FROM orders") == [("from a service",)])
 
 
-@pytest.mark.parametrize(("module", "limit", "size"), [(window, "RECORDS_MAX", 20), (pieces, "BYTES_MAX", 2000)])
+@pytest.mark.parametrize(("module", "limit", "size"), [(window, "RECORDS_MAX", 20), (finder, "BYTES_MAX", 2000)])
 def test_a_transaction_beyond_the_limit_is_split_in_order(copy, monkeypatch, caplog, module, limit, size):
     monkeypatch.setattr(module, limit, size)
     monkeypatch.setattr(sqlite_database, "PAGE_ROWS", 10)

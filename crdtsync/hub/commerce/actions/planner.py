@@ -25,6 +25,7 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import EXISTS, NEVER
 from crdtsync.hub.merge.policies import RESOLUTION
+from crdtsync.hub.outbound.delivery import Postponed
 from crdtsync.hub.outbound.items import item_for
 from crdtsync.hub.outbound.one_way import IN_DOUBT, OneWay, RowSource
 from crdtsync.hub.records.merged import Merged, Winner
@@ -40,10 +41,6 @@ HELD = "held"  # it may be old, so only a replay sends it, also after an edit
 REVERSED = "reversed"  # in the shop, as when staff open a cancelled order again
 
 REPLAY = "If the shop should get it, send it with `crdtsync hub dlq replay`. Otherwise drop this letter."
-
-
-class Unfinished(Exception):
-    """A record has changed in a transaction of which the hub has read only a part."""
 
 
 class ActionPlanner(OneWay):
@@ -95,7 +92,7 @@ class ActionPlanner(OneWay):
     def plan(
         self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None, read: RowSource | None = None
     ) -> Plan:
-        """`force` is the replay of a dead letter.  Raises Unfinished."""
+        """`force` is the replay of a dead letter.  Raises Postponed."""
         pipeline, flow, work = self._pipeline, self._flow, Work(self._pipeline.state)
         with pipeline.lock:
             rows = self._rows.packed(state.merged_prefix(flow.entity), keys)
@@ -106,7 +103,7 @@ class ActionPlanner(OneWay):
         versions = [record.version for record in records.values()]
         versions += [line.version for some in lines.values() for line in some.values()]
         if spans and max(versions, default=0) / 1e6 >= min(spans.values()) - 0.001:  # versions are whole milliseconds
-            raise Unfinished
+            raise Postponed("A record has changed in a transaction of which the hub has read only a part.")
         for key, record in records.items():
             if record.moved is not None and (sent := work.get(self._sent_key(key))) is not None:
                 # The shop knows an action by its record's key, and would take one under the new key for another.

@@ -66,7 +66,3 @@ def sources_about(pipeline: Pipeline, flow: Flow) -> list[Route]:
     actions = [each for each in config.flows if is_action(config, each) and flow.entity in each.foreign_keys.values()]
     sources = (source for action in actions for source in scanned_sources(pipeline, action))
     return [source for source in sources if source.flow.system == flow.system]
-
-
-def is_backfilled(store: State, source: Route) -> bool:
-    return bool(store.rows.get(state.BACKFILLS + source.flow.name, {}).get("complete") == source.fingerprint)

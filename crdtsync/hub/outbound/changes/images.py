@@ -14,10 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, NamedTuple
 
+import zstandard
 from msgspec import Struct
 
 from crdtsync.hub.logs.change_log import Change, ChangeLog
-from crdtsync.hub.outbound.changes.pages import Positions, Walk
+from crdtsync.hub.logs.cursors import Cursor, UnreadPage
 from crdtsync.hub.records.merged import is_parking_key, parking_key
 from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.store import state
@@ -51,16 +52,16 @@ class _Trace(Struct, gc=False):
 class Lookahead:
     def __init__(self, store: State, log: ChangeLog, entity: str) -> None:
         self._rows, self._log, self._entity = store.rows, log, entity
-        self._walk: Walk | None = None
+        self._cursor: Cursor | None = None  # how far it has read
         self._traces: dict[str, _Trace] = {}
         self._size = 0
         self._is_full = False  # it has passed over changes, so it can take up no further key
 
     def reset(self) -> None:
-        self._walk, self._traces, self._size, self._is_full = None, {}, 0, False
+        self._cursor, self._traces, self._size, self._is_full = None, {}, 0, False
 
-    def images(self, changes: Sequence[Change], positions: Positions, go_on: Callable[[], None]) -> list[Images]:
-        """Of the changes that follow `positions`, which is where the last call has ended.
+    def images(self, changes: Sequence[Change], cursor: Cursor, go_on: Callable[[], None]) -> list[Images]:
+        """Of the changes that follow the cursor, which is where the last call has ended.
 
         `go_on` is called between pages.  If it raises, the call can be repeated.  Raises PageMissing.
         """
@@ -69,7 +70,7 @@ class Lookahead:
         self._advance((), go_on)
         if not keys <= self._traces.keys():
             self.reset()
-            self._walk = Walk(self._log, self._entity, positions)
+            self._cursor = cursor.within(self._log.ends(self._entity))
             self._advance(keys, go_on)
         if moving := [key for key in rows if self._is_moving(key, rows[key])]:
             parked = self._present([parking_key(key, self._traces[key].version) for key in moving])
@@ -98,11 +99,11 @@ class Lookahead:
 
     def _advance(self, wanted: Collection[str], go_on: Callable[[], None]) -> None:
         """Read to the end of the log.  The `wanted` keys are taken up whatever the limits."""
-        if self._walk is None:
+        if self._cursor is None:
             return
         traces, ends = self._traces, self._log.ends(self._entity)
-        while page := self._walk.next_page(ends):
-            for change in page.changes[page.read :]:
+        for unread in self._cursor.pages(self._log, ends):
+            for change in changes_to_send(unread)[unread.start :]:
                 trace = traces.get(change.key)
                 if trace is None and (not self._is_full or change.key in wanted):
                     trace = traces[change.key] = _Trace({})
@@ -110,7 +111,8 @@ class Lookahead:
                     _note(trace, change)
                 if change.kind == "rename" and (left := traces.get(change.other_key)) is not None:
                     _note_departure(left, change)
-            self._size += page.size
+            self._cursor.advance(unread)
+            self._size += zstandard.frame_content_size(unread.page.compressed)
             self._is_full = self._is_full or self._size > BYTES_MAX or len(traces) >= KEYS_MAX
             go_on()
 
@@ -134,6 +136,16 @@ class Lookahead:
         changed = dict.fromkeys(change.old, ABSENT) | change.new
         trace.known |= changed
         return Images(before, _without_absent(before | changed), trace.is_whole or row is not None)
+
+
+def changes_to_send(unread: UnreadPage) -> list[Change]:
+    """A rename is sent as a deletion and then a creation.  So its `vacate` gets the record too, and goes first."""
+    changes = unread.page.changes()
+    for index, change in enumerate(changes):
+        if change.kind == "vacate" and index and (rename := changes[index - 1]).kind == "rename":
+            change.values = rename.values
+            changes[index - 1 : index + 1] = change, rename
+    return changes
 
 
 def _note(trace: _Trace, change: Change) -> None:

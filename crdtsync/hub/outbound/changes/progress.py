@@ -19,7 +19,6 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import change_starts, cursors, dead_letters
 from crdtsync.hub.logs.change_starts import Start
 from crdtsync.hub.logs.cursors import Cursor, Position
-from crdtsync.hub.outbound.changes.pages import Positions
 from crdtsync.hub.outbound.changes.reader import Step
 from crdtsync.hub.store import codec, state
 
@@ -42,20 +41,16 @@ class Progress:
         # The start is stored already, unless a hub with another version of the file has removed it.
         self.start = change_starts.note(self._store, self._flow, route.fingerprint, pipeline.clock.time())
         cursor = cursors.load(self._store, self._flow.name, route.fingerprint) if self.start.has_cursor else None
-        self._cursor = cursor or Cursor(self._flow.entity, route.fingerprint, {}, 0)
+        self.cursor = cursor or Cursor(self._flow.entity, route.fingerprint, {}, 0)
         if cursor is None:
             self._begin(self.start)
-
-    @property
-    def positions(self) -> Positions:
-        return self._cursor.positions
 
     def _begin(self, start: Start) -> None:
         entity, reach = self._flow.entity, self._log.start(self._flow.entity)
         ends = self._log.ends(entity)
         for segment, end in ends.items():
             first = self._log.first_since(entity, segment, max(start.time, reach))
-            self.positions[segment] = Position(end.count, end.count) if first is None else Position(first, first)
+            self.cursor.positions[segment] = Position(end.count, end.count) if first is None else Position(first, first)
         rows: dict[str, Any] = {change_starts.STARTS + self._flow.name: replace(start, has_cursor=True)}
         if (reach := self._log.start(entity)) > start.time:
             rows |= self._loss(
@@ -75,11 +70,11 @@ class Progress:
         """Move on to the oldest changes that the log still has."""
         entity, lost = self._flow.entity, 0
         for segment, end in self._log.ends(entity).items():
-            first, position = self._log.first_since(entity, segment), self._cursor.position(segment)
+            first, position = self._log.first_since(entity, segment), self.cursor.position(segment)
             first = end.count if first is None else first
             if first > position.next:
                 lost += first - position.next
-                self.positions[segment] = Position(first, first)
+                self.cursor.positions[segment] = Position(first, first)
         if not lost:
             raise Unavailable("A page of the change log is missing. To go on after it, give the flow a new `since`.")
         until = _instant(self._log.start(entity))
@@ -96,15 +91,15 @@ class Progress:
             )
         }
 
-    def advance(self, positions: Positions) -> None:
+    def advance(self, positions: dict[str, Position]) -> None:
         """All changes up to these positions are sent, or dead letters."""
         if positions:
-            self.positions.update(positions)
+            self.cursor.positions.update(positions)
             self._write({})
 
     def forget_removed_segments(self) -> None:
         ends = self._log.ends(self._flow.entity)
-        self._cursor.positions = {name: position for name, position in self.positions.items() if name in ends}
+        self.cursor.positions = {name: position for name, position in self.cursor.positions.items() if name in ends}
 
     def add_letters(self, refusals: Sequence[Refusal]) -> None:
         for refusal in refusals:
@@ -122,9 +117,9 @@ class Progress:
         self._store.rows.put(state.DEAD_LETTERS + id, letter | {"change": codec.pack(step)})
 
     def _write(self, rows: dict[str, Any]) -> None:
-        self._cursor.committed = self._store.clock.time()
+        self.cursor.committed = self._store.clock.time()
         with self._store.bucket.batch():
-            for key, row in (rows | {state.CURSORS + self._flow.name: self._cursor}).items():
+            for key, row in (rows | {state.CURSORS + self._flow.name: self.cursor}).items():
                 self._store.rows.put(key, row)
 
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
-from crdtsync.hub.logs.change_log import Change, ChangeLog, SegmentEnd, change_id
-from crdtsync.hub.logs.cursors import Position
-from crdtsync.hub.outbound.changes.images import Images, Lookahead, Values
-from crdtsync.hub.outbound.changes.pages import START, Positions, Stretch, Walk
+from crdtsync.hub.logs.change_log import Change, ChangeLog, change_id
+from crdtsync.hub.logs.cursors import Cursor, Ends, Position, UnreadPage
+from crdtsync.hub.outbound.changes.images import Images, Lookahead, Values, changes_to_send
 from crdtsync.hub.records.merged import VERSION_STEP
 from crdtsync.hub.store.state import State
 
@@ -51,12 +50,12 @@ class _Logged(NamedTuple):
 
 
 class ChangeReader:
-    def __init__(self, store: State, log: ChangeLog, entity: str, positions: Positions) -> None:
-        self._store, self._log, self._entity = store, log, entity
-        self.positions = dict(positions)  # after the entries that it has returned
-        self._walk = Walk(log, entity, positions)
-        self._opened: deque[_Logged] = deque()  # of one segment, between `positions` and the walk
-        self._lookahead = Lookahead(store, log, entity)
+    def __init__(self, store: State, log: ChangeLog, cursor: Cursor) -> None:
+        self._store, self._log, self._entity = store, log, cursor.entity
+        ends = log.ends(cursor.entity)
+        self._returned, self._ahead = cursor.within(ends), cursor.within(ends)
+        self._opened: deque[_Logged] = deque()  # of one segment, between those two cursors
+        self._lookahead = Lookahead(store, log, cursor.entity)
 
     def read(self, most: int, go_on: Callable[[], None]) -> tuple[list[Entry], bool]:
         """(the next entries, whether the log had more at the call).  Raises PageMissing, and what `go_on` raises."""
@@ -68,29 +67,32 @@ class ChangeReader:
         taken = [self._opened[index] for index in range(min(most, len(self._opened)))]
         changes = [each.change for each in taken]
         # A segment can grow after a later one was begun: its node has come back with changes that no other had.
-        later = [name for name, position in self.positions.items() if name > taken[0].segment and position.next]
+        first = taken[0].segment
+        later = [name for name, position in self._returned.positions.items() if name > first and position.next]
         passed = self._passed(later, {change.key for change in changes})
         if later:
             self._lookahead.reset()
-        images = self._lookahead.images(changes, self.positions, go_on)
+        images = self._lookahead.images(changes, self._returned, go_on)
         if later:
             self._lookahead.reset()
         for _ in taken:
             self._opened.popleft()
-        self.positions[taken[-1].segment] = taken[-1].position
+        self._returned.positions[taken[-1].segment] = taken[-1].position
         entries = [self._entry(each, one, passed[each.change.key]) for each, one in zip(taken, images, strict=True)]
-        return entries, bool(self._opened or self._walk.next_segment(ends))
+        return entries, bool(self._opened or self._ahead.backlog(ends))
 
     def unread_keys(self) -> set[str]:
         """Of the changes that it has not returned.  It reads them all, so ask when the backlog is short."""
-        walk, ends = Walk(self._log, self._entity, self.positions), self._log.ends(self._entity)
-        pages = iter(lambda: walk.next_page(ends), None)
-        return {change.key for page in pages for change in page.changes[page.read :]}
+        pages = self._returned.pages(self._log, self._log.ends(self._entity))
+        return {change.key for unread in pages for change in changes_to_send(unread)[unread.start :]}
 
-    def _open(self, ends: Mapping[str, SegmentEnd], least: int) -> None:
-        segment = self._walk.next_segment(ends)
-        while len(self._opened) < least and segment and (page := self._walk.next_page({segment: ends[segment]})):
-            self._opened.extend(_logged(page))
+    def _open(self, ends: Ends, least: int) -> None:
+        unfinished = [(segment, end) for segment, end in ends.items() if self._ahead.unread(segment, end)]
+        for unread in self._ahead.pages(self._log, dict(unfinished[:1])):
+            self._opened.extend(_logged(unread))
+            self._ahead.advance(unread)
+            if len(self._opened) >= least:
+                break
         if self._opened:
             self._store.node.sync()  # a change that a power cut took from the log would come again with another id
 
@@ -98,7 +100,7 @@ class ChangeReader:
         """By key, the changes in these segments that were returned before."""
         found: dict[str, list[Change]] = defaultdict(list)
         for segment in segments:
-            number, end = self._log.first_since(self._entity, segment), self.positions.get(segment, START).next
+            number, end = self._log.first_since(self._entity, segment), self._returned.position(segment).next
             while number is not None and number < end and (page := self._log.page(self._entity, segment, number)):
                 for change in page.changes()[: end - number]:
                     if change.key in keys:
@@ -116,15 +118,16 @@ class ChangeReader:
         return Entry(segment, position, step, "" if images.is_whole else NOT_WHOLE)
 
 
-def _logged(page: Stretch) -> Iterator[_Logged]:
+def _logged(unread: UnreadPage) -> Iterator[_Logged]:
     """The changes of one merge share a version.  They get the numbers after it, and the last the highest."""
-    counts = Counter([(change.key, change.version) for change in page.changes])
+    changes = changes_to_send(unread)
+    counts = Counter([(change.key, change.version) for change in changes])
     seen: Counter[tuple[str, int]] = Counter()
-    for index, change in enumerate(page.changes):
+    for index, change in enumerate(changes):
         merge, spare = (change.key, change.version), VERSION_STEP - 1
-        if index >= page.read:
+        if index >= unread.start:
             version = change.version + seen[merge] * spare // max(counts[merge] - 1, spare)
-            yield _Logged(page.segment, page.position_after(index), version, change)
+            yield _Logged(unread.segment, unread.position_after(index + 1), version, change)
         seen[merge] += 1
 
 

@@ -13,14 +13,17 @@ import sys
 from collections.abc import Mapping
 
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.outbound.ordered.member import Due, Member
-from crdtsync.hub.outbound.ordered.pieces import pieces_of
+from crdtsync.hub.logs.cursors import Ends
+from crdtsync.hub.outbound.batches import Dues, Piece, batches_of
+from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.outbound.dues import Due, DueRecords
 from crdtsync.hub.outbound.ordered.rewinding import Rewinder
-from crdtsync.hub.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Ends, Window
+from crdtsync.hub.outbound.ordered.window import CHANGES_MIN, RECORDS_MAX, Window
+from crdtsync.hub.outbound.weights import weight
+from crdtsync.hub.store.state import Rows
 
 OPEN_SECONDS = 30.0  # for which the rest of a source's transaction is awaited
-
-Dues = dict[Member, Due]
+BYTES_MAX = 64 << 20  # of the records in one transaction
 
 
 class Finder:
@@ -33,39 +36,38 @@ class Finder:
         self._open_spans: dict[str, float] = {}  # that are still awaited, by entity
         self._open_since: dict[float, float] = {}  # by when a span began, since when it is known to be open
         self._was_whole_at = pipeline.clock.monotonic()  # when no span was open
-        self._last_turn: set[Member] = set()
-        self._behind: set[Member] = set()
+        self._behind: set[Delivery] = set()
 
-    def find(self, dues: Dues) -> bool:
-        """Fill in the changes that are due.  Returns whether more are waiting."""
+    @property
+    def needs_all(self) -> bool:
+        """Whether the next turn has to have all flows, to tell which of them are behind the others."""
+        return bool(self._behind)
+
+    def find(self, dues: Dues) -> None:
+        """Fill in the changes that are due."""
         self._look(dues)
-        logged = {member: due for member, due in dues.items() if member.cursor is not None}
-        self._behind |= {member for member in logged if member not in self._last_turn or not member.first_copy.is_done}
-        self._last_turn = set(dues)
+        logged = {each: due for each, due in dues.items() if each.dues.cursor is not None}
+        self._behind |= {each for each in logged if each.is_new or not each.first_copy.is_done}
         if self._behind >= logged.keys():
             self._behind.clear()
-        more = self._take_window({member: due for member, due in logged.items() if member not in self._behind})
-        if self._take_window({member: due for member, due in logged.items() if member in self._behind}):
-            more = True
-        else:
+        self._take_window({each: due for each, due in logged.items() if each not in self._behind})
+        if not self._take_window({each: due for each, due in logged.items() if each in self._behind}):
             self._behind.clear()
         room = RECORDS_MAX
-        for member, due in dues.items():
-            if member not in logged and not self._awaits_span(member):
-                member.take_rows(due, room if member.first_copy.is_done else min(room, CHANGES_MIN))
+        for each, due in dues.items():
+            if each not in logged and not self._awaits_span(each):
+                each.dues.take_changes(due, room if each.first_copy.is_done else min(room, CHANGES_MIN))
                 room -= len(due.keys)
-                more |= due.has_rows and not due.is_all
-        return more
 
     def stay(self, dues: Dues) -> None:
         """Take no changes, so that requests get the state that the flows have delivered last."""
         self._look(dues)
-        self._share_out({member: due for member, due in dues.items() if member.cursor is not None}, 0)
+        self._share_out({delivery: due for delivery, due in dues.items() if delivery.dues.cursor is not None}, 0)
 
     def _look(self, dues: Dues) -> None:
         """Read the ends of the log and the open spans, as of one moment."""
-        log, entities = self._pipeline.change_log, {member.flow.entity for member in dues}
-        logged = {member.flow.entity for member in dues if member.cursor is not None}
+        log, entities = self._pipeline.change_log, {delivery.flow.entity for delivery in dues}
+        logged = {delivery.flow.entity for delivery in dues if delivery.dues.cursor is not None}
         while True:  # the lock does not hold back what other nodes write
             self._ends = {entity: log.ends(entity) for entity in logged}
             spans = self._pipeline.boundaries.open_spans(entities)
@@ -84,21 +86,41 @@ class Finder:
         window = self._share_out(dues, sys.maxsize if self.takes_all else None)
         while window.spans > 1 and len(pieces_of(self._pipeline.state.rows, dues)) > 1:
             window = self._share_out(dues, max(window.changes // 4, 1))
-        overtaken = [member for member in dues if window.has_lost_its_place(member.flow.name)]
-        for member in overtaken:
-            member.leave_log(dues[member])
-        return window.is_full or bool(overtaken)
+        for each, due in dues.items():
+            due.has_more |= window.is_full
+            if window.has_lost_its_place(each.flow.name) and isinstance(each.dues, DueRecords):
+                each.dues.leave_windows()
+                due.keys, due.share, due.rewinder, due.created, due.has_more = [], None, None, frozenset(), True
+        return window.is_full
 
-    def _share_out(self, dues: Mapping[Member, Due], changes_max: int | None) -> Window:
-        cursors = {member.flow.name: member.cursor for member in dues if member.cursor is not None}
+    def _share_out(self, dues: Mapping[Delivery, Due], changes_max: int | None) -> Window:
+        cursors = {delivery.flow.name: delivery.dues.cursor for delivery in dues if delivery.dues.cursor is not None}
         window = Window(self._pipeline.change_log, cursors, self._ends, self._open_spans, changes_max)
-        for member, due in dues.items():
-            share = due.share = window.shares[member.flow.name]
+        for delivery, due in dues.items():
+            share = due.share = window.shares[delivery.flow.name]
             due.keys, due.is_all, due.rewinder = list(share.versions), not share.unread, Rewinder(self._pipeline, share)
+            if delivery.flow.creates and delivery.flow.deletes:  # a flow that deletes nothing leaves old rows
+                due.created = share.created
         return window
 
-    def _awaits_span(self, member: Member) -> bool:
+    def _awaits_span(self, delivery: Delivery) -> bool:
         """A two-way flow must also get its turn beside sources that are always inside some transaction."""
-        if not (member.route.two_way and member.flow.entity in self._open_spans):
+        if not (delivery.route.two_way and delivery.flow.entity in self._open_spans):
             return False
         return self._pipeline.clock.monotonic() < self._was_whole_at + OPEN_SECONDS
+
+
+def pieces_of(rows: Rows, dues: Dues) -> list[Piece]:
+    """One for each transaction.  That is one in all, unless the records are too large or the flow has a rate."""
+    pieces: list[Piece] = []
+    total = 0
+    for delivery, due in dues.items():
+        for keys, is_forced in batches_of(rows, delivery, due):
+            size = weight(rows, delivery.flow.entity, keys)
+            if not pieces or delivery.flow.rate or total + size > BYTES_MAX:
+                pieces.append(Piece())
+                total = 0
+            by_flow = pieces[-1].forced if is_forced else pieces[-1].keys
+            by_flow.setdefault(delivery.flow.name, []).extend(keys)
+            total += size
+    return pieces

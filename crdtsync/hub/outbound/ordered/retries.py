@@ -9,7 +9,12 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 
-from crdtsync.hub.outbound.ordered.member import Member
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 from crdtsync.support.clock import Clock
 
 KEYS_MIN = 50  # of each flow in a batch
@@ -23,7 +28,7 @@ PAUSE_MAX = 10.0  # otherwise it doubles up to this, since an application may ad
 class Retries:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._sweeps: dict[Member, Iterator[str]] = {}
+        self._sweeps: dict[Delivery, Iterator[str]] = {}
         self._rested_at = self._swept_at = 0.0
         self._pause, self._size = PAUSE_MIN, KEYS_MIN
         self._size_min = KEYS_MIN  # it grows with each sweep, so that rows which are in each other's way come together
@@ -31,24 +36,26 @@ class Retries:
     def notice_write(self) -> None:
         self._pause = PAUSE_MIN
 
-    def take(self, members: Sequence[Member]) -> dict[Member, list[str]]:
+    def take(self, deliveries: Sequence[Delivery]) -> dict[Delivery, list[str]]:
         """The keys to try now.  Call `tried` afterwards, if there are any."""
         now = self._clock.monotonic()
         if now < self._rested_at:
             return {}
-        self._sweeps = {member: keys for member, keys in self._sweeps.items() if member in members}
+        self._sweeps = {delivery: keys for delivery, keys in self._sweeps.items() if delivery in deliveries}
         if not self._sweeps and now >= self._swept_at + self._pause:
-            self._sweeps = {member: member.failures.curable() for member in members if member.failures.may_be_cured}
+            self._sweeps = {
+                delivery: delivery.failures.curable() for delivery in deliveries if delivery.failures.may_be_cured
+            }
             self._pause = min(2 * self._pause, PAUSE_MAX)
             self._size_min = min(self._size_min + KEYS_MIN // 2, KEYS_MAX) if self._sweeps else KEYS_MIN
         batch = {}
-        for member, sweep in list(self._sweeps.items()):
-            size = min(self._size, member.size) if member.flow.rate else self._size
-            batch[member] = list(itertools.islice(sweep, size))
-            if len(batch[member]) < size:
-                del self._sweeps[member]
+        for delivery, sweep in list(self._sweeps.items()):
+            size = min(self._size, delivery.size) if delivery.flow.rate else self._size
+            batch[delivery] = list(itertools.islice(sweep, size))
+            if len(batch[delivery]) < size:
+                del self._sweeps[delivery]
             self._swept_at = now
-        return {member: keys for member, keys in batch.items() if keys}
+        return {delivery: keys for delivery, keys in batch.items() if keys}
 
     def tried(self, seconds: float, *, has_cured: bool) -> None:
         if has_cured:
@@ -59,3 +66,17 @@ class Retries:
     @property
     def is_busy(self) -> bool:
         return bool(self._sweeps) and self._clock.monotonic() >= self._rested_at
+
+
+def forget_letters(pipeline: Pipeline, delivery: Delivery, keys: list[str]) -> None:
+    """Remove the dead letters of records that need no write any more.
+
+    One that awaits a rename keeps its letter.  So does a two-way record that another node may have yet to merge.
+    """
+    if delivery.route.two_way and not pipeline.merging:
+        rows = pipeline.state.rows.packed(state.merged_prefix(delivery.flow.entity), keys)
+        keys = [key for key, row in zip(keys, rows, strict=True) if not read_published(row).exists]
+    work = Work(pipeline.state)
+    for key in Places(work, delivery.route).writable(keys)[0]:
+        delivery.failures.remove(work, key)
+    pipeline.committer.commit(work)

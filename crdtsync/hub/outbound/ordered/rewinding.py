@@ -14,7 +14,7 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import is_before_recovery
 from crdtsync.hub.links.edit import UNKNOWN
 from crdtsync.hub.logs.change_log import Change, ChangedRecord
-from crdtsync.hub.outbound.ordered.window import Share, unread_pages
+from crdtsync.hub.outbound.ordered.window import Share, surviving_pages
 from crdtsync.hub.records.merged import VERSION_STEP, Merged
 from crdtsync.hub.records.stored import read_published, read_version
 from crdtsync.hub.store import compiled, state
@@ -89,7 +89,7 @@ class Rewinder:
     def _earlier_states(self, keys: set[str]) -> dict[str, _Earlier]:
         cursor, versions = self._share.cursor, self._share.versions
         found: dict[str, _Earlier] = {}
-        for unread in unread_pages(self._log, cursor, self._log.ends(cursor.entity)) if keys else ():
+        for unread in surviving_pages(self._log, cursor, self._log.ends(cursor.entity)) if keys else ():
             for change in unread.page.changes_of(keys, unread.start):
                 if change.version > versions.get(change.key, 0):
                     if change.key not in found:

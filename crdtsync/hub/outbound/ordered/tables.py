@@ -56,7 +56,7 @@ class Tables:
                 if reference.cascades:
                     self._tables[reference.parent].cascades.append((name, reference))
         # Parents first.  Within a cycle, the references that cannot be NULL decide.
-        self.order = sorted(self._tables, key=self._rank)
+        self.place = {flow: place for place, flow in enumerate(sorted(self._tables, key=self._rank))}
 
     def __getitem__(self, flow: str) -> Table:
         return self._tables[flow]
@@ -83,13 +83,17 @@ class Tables:
                     found |= table.ancestors | {name}
         return found
 
+    def neighbours(self, flow: str) -> set[str]:
+        """Itself, the flows that its rows need, and those that its deletions reach."""
+        return {flow, *self[flow].ancestors, *(child for child, _ in self[flow].cascades)}
+
     def cyclic_references(self, flow: str) -> list[Reference]:
         return [each for each in self[flow].references if flow in self[each.parent].ancestors]
 
     def columns_ahead(self, flow: str) -> list[str]:
         """Those that refer to a table that is written later, and can be NULL."""
-        later = self.order[self.order.index(flow) + 1 :]
-        return [name for each in self[flow].references if each.parent in later for name in each.nullable]
+        ahead = [each for each in self[flow].references if self.place[each.parent] > self.place[flow]]
+        return [name for each in ahead for name in each.nullable]
 
     def parents_first(self, flow: str, items: list[Item]) -> list[Item]:
         """The items of a table that refers to itself, each after those that it refers to."""

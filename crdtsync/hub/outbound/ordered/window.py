@@ -9,42 +9,22 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from crdtsync.hub.logs.change_log import ChangeLog, LogPage, SegmentEnd
-from crdtsync.hub.logs.cursors import Cursor, Position
+from crdtsync.hub.logs.change_log import ChangeLog, LogPage
+from crdtsync.hub.logs.cursors import Cursor, Ends, PageMissing, UnreadPage
 
 CHANGES_MIN = 5000  # that a window takes if they are there
 BACKLOG_SHARE = 4  # it takes a quarter of a large backlog, since rewinding reads all the rest
 RECORDS_USUAL = 25_000  # then it ends with the next span
 RECORDS_MAX = 50_000  # of one span; a larger one is split
 
-Ends = Mapping[str, SegmentEnd]
 
-
-class UnreadPage(NamedTuple):
-    segment: str
-    position: Position  # of its first unread change
-    page: LogPage
-
-    @property
-    def start(self) -> int:
-        """Within the page."""
-        return self.position.next - self.position.page
-
-
-def unread_pages(log: ChangeLog, cursor: Cursor, ends: Ends) -> Iterator[UnreadPage]:
-    """In order, up to the first that retention has removed."""
-    for segment, end in ends.items():
-        position = cursor.position(segment)
-        while position.next < end.count:
-            if (page := log.page(cursor.entity, segment, position.page)) is None:
-                return
-            yield UnreadPage(segment, position, page)
-            position = Position(position.page + page.count, position.page + page.count)
+def surviving_pages(log: ChangeLog, cursor: Cursor, ends: Ends) -> Iterator[UnreadPage]:
+    """The unread ones, up to the first that retention has removed."""
+    with suppress(PageMissing):
+        yield from cursor.pages(log, ends)
 
 
 @dataclass
@@ -60,14 +40,14 @@ class Share:
     @property
     def unread(self) -> int:
         """The number of changes after it."""
-        return sum(self.cursor.unread(segment, end) for segment, end in self.ends.items())
+        return self.cursor.backlog(self.ends)
 
     def take(self, unread: UnreadPage) -> None:
-        page, end = unread.page, unread.position.page + unread.page.count
+        page = unread.page
         changes, known = page.changed_records()[unread.start :], self.versions
         self.created.update([each.key for each in changes if each.kind == "create" and each.key not in known])
         known.update({change.key: change.version for change in changes})
-        self.cursor.positions[unread.segment] = Position(end, end)
+        self.cursor.advance(unread)
         self.pages.append(page)
 
 
@@ -82,10 +62,7 @@ class Window:
     ) -> None:
         """`cursors` are by flow, `ends` and `open_spans` by entity.  It goes beyond `changes_max` to finish a span."""
         self._log, self._open_spans = log, open_spans
-        self.shares: dict[str, Share] = {}
-        for flow, cursor in cursors.items():
-            positions = {segment: cursor.position(segment) for segment in ends[cursor.entity]}
-            self.shares[flow] = Share(replace(cursor, positions=positions), ends[cursor.entity])
+        self.shares = {flow: Share(each.within(ends[each.entity]), ends[each.entity]) for flow, each in cursors.items()}
         self.spans = self.changes = 0
         self.is_full = False
         backlog = sum(share.unread for share in self.shares.values())
@@ -111,7 +88,7 @@ class Window:
                     self.changes += unread.page.count
 
     def _closed_pages(self, share: Share) -> Iterator[tuple[Share, UnreadPage]]:
-        for unread in unread_pages(self._log, share.cursor, share.ends):
+        for unread in surviving_pages(self._log, share.cursor, share.ends):
             if unread.page.stamp.began == self._open_spans.get(share.cursor.entity):
                 return
             yield share, unread
@@ -119,4 +96,4 @@ class Window:
     def has_lost_its_place(self, flow: str) -> bool:
         """Whether retention has removed the flow's next page."""
         share = self.shares[flow]
-        return bool(share.unread) and next(unread_pages(self._log, share.cursor, share.ends), None) is None
+        return bool(share.unread) and next(surviving_pages(self._log, share.cursor, share.ends), None) is None

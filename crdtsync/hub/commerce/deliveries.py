@@ -1,0 +1,55 @@
+"""What the order cycle and the stock levels add to the delivery of a flow."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import chain
+
+from crdtsync.hub.commerce.actions.planner import ActionPlanner
+from crdtsync.hub.commerce.actions.starts import scanned_sources, sources_about
+from crdtsync.hub.commerce.shops import is_action
+from crdtsync.hub.commerce.stock.unexplained import Judge
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.logs import verifications
+from crdtsync.hub.outbound.delivery import FlowParts, Interrupted
+from crdtsync.hub.outbound.dues import DueRecords
+from crdtsync.hub.outbound.first_copy import is_backfilled
+from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.steps import Steps
+
+
+def extend(parts: FlowParts) -> None:
+    pipeline, route, store = parts.pipeline, parts.route, parts.pipeline.state
+    if isinstance(parts.dues, DueRecords) and is_action(pipeline.config, route.flow):
+        parts.planner = planner = ActionPlanner(pipeline, route)
+        parts.dues.is_forced = lambda request: "replay" in request  # only that sends what the planner has held back
+        parts.holds.append(partial(_may_be_incomplete, store, scanned_sources(pipeline, route.flow)))
+        parts.chores.append(partial(_set_old_actions_aside, parts, planner))
+    if isinstance(parts.planner, TwoWay) and route.offers:
+        parts.chores.append(partial(_judge_levels, parts, Judge(pipeline, route, parts.planner.levels, parts.source)))
+    if parts.is_ordered and not parts.first_copy.is_done and (sources := sources_about(pipeline, route.flow)):
+        # A shipment that a backfill finds counts as old, so no new order comes before that is complete.
+        parts.holds.append(lambda: not (parts.first_copy.is_done or all(map(partial(is_backfilled, store), sources))))
+
+
+def _may_be_incomplete(store: State, sources: list[Route]) -> bool:
+    """After a gap in a source's log, a shipment may lack lines, or a restore may have brought it back."""
+    return any(not is_backfilled(store, each) or verifications.open_gap(store, each.flow.name) for each in sources)
+
+
+def _set_old_actions_aside(parts: FlowParts, planner: ActionPlanner) -> Steps[bool]:
+    if planner.start.prepared != parts.route.fingerprint:
+        for _ in chain(planner.lines.index_existing() if planner.lines else (), planner.set_old_aside()):
+            yield 0
+            if parts.worker.stopping or parts.worker.paused:
+                raise Interrupted
+        planner.start.prepared = parts.route.fingerprint
+        parts.pipeline.state.rows.put(state.ACTIONS + parts.route.flow.name, planner.start)
+    return False
+
+
+def _judge_levels(parts: FlowParts, judge: Judge) -> Steps[bool]:
+    yield from ()
+    return judge.run(parts.worker.connector)

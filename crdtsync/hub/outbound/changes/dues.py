@@ -1,0 +1,217 @@
+"""What is due in a flow that delivers every change, and what becomes of each.
+
+A batch has at most one change of each record, and the next batch waits until all of it is sent or a dead letter.  The
+cursor is stored after each.  So neither a retry nor a restart sends a record's change after a later one.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connector import Result
+from crdtsync.hub.core.pages import Item, Plan
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.logs import queues
+from crdtsync.hub.logs.change_log import ends_prefix
+from crdtsync.hub.logs.change_starts import ERASURES
+from crdtsync.hub.logs.cursors import Cursor, PageMissing, Position
+from crdtsync.hub.outbound.changes.items import ChangeItems
+from crdtsync.hub.outbound.changes.progress import Progress, Refusal
+from crdtsync.hub.outbound.changes.reader import ChangeReader, Entry, Step
+from crdtsync.hub.outbound.delivery import Interrupted
+from crdtsync.hub.outbound.dues import Due, Requests
+from crdtsync.hub.outbound.failures import Failures
+from crdtsync.hub.outbound.weights import LARGE_BYTES_MAX
+from crdtsync.hub.records.merged import VERSION_STEP
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.pieces import Reference
+from crdtsync.hub.tasks.feeds import Changes
+from crdtsync.hub.tasks.steps import Signal
+from crdtsync.hub.tasks.worker import Worker
+
+READ_MIN = 200  # changes at a time, however small the flow's batches are
+
+_decode_step = codec.decoder(Step)
+
+
+@dataclass
+class _Batch:
+    """Steps of different records."""
+
+    is_forced: bool  # an operator has asked for them
+    unsent: dict[str, tuple[Step, Item]] = field(default_factory=dict)  # by key
+    refusals: list[Refusal] = field(default_factory=list)
+    positions: dict[str, Position] = field(default_factory=dict)  # by segment, after it
+    large_bytes: int = 0
+
+
+class DueChanges:
+    """A `DueSource` and a `Planner`.  What it has read from the log outlasts a failure, so nothing is sent again."""
+
+    cursor: Cursor | None = None  # it takes no windows
+
+    def __init__(self, pipeline: Pipeline, route: Route, worker: Worker) -> None:
+        self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
+        self._worker, self._items = worker, ChangeItems(route.mapper)
+        self.failures, self.measures_from = Failures(pipeline, route), 0.0
+        self._opened: tuple[queues.Reader, Changes] | None = None
+        self._reader: ChangeReader | None = None
+        self._entries: deque[Entry] = deque()  # that were read, and are not in a batch yet
+        self._log_has_more = False
+        self._batch: _Batch | None = None  # the one under way
+        self._requests: Requests = []
+        self._replays: deque[Step] | None = None  # the requests' steps, once the log is read up to them
+
+    def open(self, news: Signal) -> None:
+        if self._reader is None:
+            self._progress = Progress(self._pipeline, self._route)
+            self.measures_from = self._progress.start.noted
+            self._start_from_cursor()
+        queue = queues.Reader(self._store, queues.outbox(self._flow.name), news)
+        self._opened = queue, Changes(self._store, ends_prefix(self._flow.entity), news)
+
+    def close(self) -> None:
+        for each in self._opened or ():
+            each.close()
+        if self._replays is not None:
+            self._batch = None
+        self._opened, self._requests, self._replays = None, [], None
+
+    def _start_from_cursor(self) -> None:
+        self._last_erasure = self._store.rows.get(ERASURES + self._flow.entity)
+        self._progress.forget_removed_segments()
+        self._reader, self._batch = ChangeReader(self._store, self._pipeline.change_log, self._progress.cursor), None
+        self._entries.clear()
+
+    def _go_on(self) -> None:
+        """What the flow has read may be of a record that was erased since.  Then it starts again from its cursor."""
+        if self._store.rows.get(ERASURES + self._flow.entity) != self._last_erasure:
+            self._start_from_cursor()
+            raise Interrupted
+        if self._worker.stopping:
+            raise Interrupted
+
+    # -- what is due
+
+    def take_requests(self, due: Due) -> None:
+        """A request is answered only after the changes that came before it."""
+        assert self._opened is not None
+        queue, appends = self._opened
+        appends.take()
+        if not self._requests:
+            self._requests = queue.take(self._flow.batch_size)
+            self._log_has_more |= bool(self._requests)
+        if self._requests:
+            self.take_changes(due, 0)
+
+    def take_changes(self, due: Due, most: int) -> None:
+        self._go_on()
+        batch = self._batch = self._batch or self._next_batch()
+        due.keys, due.forced = ([], list(batch.unsent)) if batch.is_forced else (list(batch.unsent), [])
+        due.has_more = bool(self._entries or self._log_has_more or self._requests)
+        due.is_all = not due.has_more
+
+    def _next_batch(self) -> _Batch:
+        if not self._entries and (self._log_has_more or not self._requests):
+            self._read_log()
+        batch = _Batch(is_forced=bool(self._requests) and not (self._entries or self._log_has_more))
+        while self._entries:
+            segment, position, step, obstacle = self._entries[0]
+            if step is not None and obstacle:
+                batch.refusals.append(Refusal(step, obstacle, 0, None))
+            elif step is not None and not self._add(batch, step):
+                break
+            batch.positions[segment] = position
+            self._entries.popleft()
+        if batch.is_forced:
+            self._replays = deque(self._requested_steps()) if self._replays is None else self._replays
+            while self._replays and self._add(batch, self._replays[0]):
+                self._replays.popleft()
+        return batch
+
+    def _read_log(self) -> None:
+        assert self._reader is not None
+        try:
+            entries, self._log_has_more = self._reader.read(max(self._flow.batch_size, READ_MIN), self._go_on)
+            self._entries.extend(entries)
+        except PageMissing:
+            self._progress.skip_lost()
+            self._start_from_cursor()
+            self._log_has_more = True
+
+    def _add(self, batch: _Batch, step: Step) -> bool:
+        """False if the step has to wait for the next batch."""
+        is_full = len(batch.unsent) >= self._flow.records_at_once or batch.large_bytes > LARGE_BYTES_MAX
+        if is_full or step.key in batch.unsent:
+            return False
+        if (item := self._items.item(step)) is not None:
+            item.write.forced = batch.is_forced
+            batch.unsent[step.key] = step, item
+            values = (value for record in (step.before, step.after) if record for value in record.values())
+            batch.large_bytes += sum(reference.size for reference in map(Reference.parse, values) if reference)
+        return True
+
+    def commit(self) -> None:
+        if (batch := self._batch) is None:
+            return
+        if batch.refusals:
+            with self._pipeline.lock:  # or a letter could bring back the values of a record that has just been erased
+                self._go_on()
+                self._progress.add_letters(batch.refusals)
+        self._progress.advance(batch.positions)
+        self._batch = None
+        if self._opened is not None and self._replays is not None and not self._replays:
+            self._opened[0].done(self._requests)
+            self._requests, self._replays = [], None
+
+    # -- operators' requests
+
+    def _requested_steps(self) -> Iterator[Step]:
+        replayed = [_decode_step(entry["change"]) for _, entry in self._requests if "change" in entry]
+        yield from (step for step in replayed if step.kind == "erase" or not self._is_erased(step.key))
+        for name, entry in self._requests:
+            yield from self._snapshots(entry["keys"], state.short_digest(name)[:6])
+
+    def _is_erased(self, key: str) -> bool:
+        return read_published(self._store.rows.packed(state.merged_prefix(self._flow.entity), [key])[0]).erased
+
+    def _snapshots(self, keys: list[str], request: str) -> Iterator[Step]:
+        """The records as they are.  One that has just changed again is put off, or it would overtake that change."""
+        assert self._reader is not None
+        records = list(map(read_published, self._store.rows.packed(state.merged_prefix(self._flow.entity), keys)))
+        changing = self._reader.unread_keys() if keys else set()
+        if later := [key for key in keys if key in changing]:
+            queues.put(self._store, queues.outbox(self._flow.name), {"keys": later}, len(later))
+        for key, record in zip(keys, records, strict=True):
+            if record.exists and key not in changing:
+                id = f"{request}-{state.short_digest(key)}-{record.version:x}"
+                version, values = record.version + VERSION_STEP - 1, record.values
+                yield Step(id, key, "snapshot", version, record.time, None, values, correlation=record.correlation)
+
+    # -- plan and confirm
+
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
+        self._go_on()
+        assert self._batch is not None
+        return Plan([self._batch.unsent[key][1] for key in keys])
+
+    def sending(self, items: list[Item]) -> None:
+        """The change log has all that has to survive a crash."""
+
+    def unanswered(self, items: list[Item]) -> None:
+        """They stay in their batch."""
+
+    def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
+        assert self._batch is not None
+        for item, result in zip(items, results, strict=True):
+            if result.status == "ok":
+                del self._batch.unsent[item.write.key]
+            elif result.status == "rejected":
+                step, _ = self._batch.unsent.pop(item.write.key)
+                old, new = (None if each is None else self._items.selected(each) for each in (step.before, step.after))
+                reason = self.failures.scrub(result.reason, item, Item(item.write, old or {}))
+                self._batch.refusals.append(Refusal(step, reason, attempts[step.key], {"old": old, "new": new}))

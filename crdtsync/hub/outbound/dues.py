@@ -1,0 +1,134 @@
+"""What a flow has to deliver in one turn of the loop, and where that comes from."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Set
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Protocol
+
+from crdtsync.hub.config.routes import Route
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.logs import cursors, queues
+from crdtsync.hub.logs.change_log import ends_prefix
+from crdtsync.hub.logs.cursors import Cursor
+from crdtsync.hub.outbound.backlog import Backlog, has_position
+from crdtsync.hub.store import state
+from crdtsync.hub.tasks.feeds import Changes
+from crdtsync.hub.tasks.steps import Signal
+
+if TYPE_CHECKING:
+    from crdtsync.hub.outbound.ordered.rewinding import Rewinder
+    from crdtsync.hub.outbound.ordered.window import Share
+
+Requests = list[tuple[str, dict[str, Any]]]  # entries of a flow's queue, with their keys
+
+
+@dataclass
+class Due:
+    keys: list[str] = field(default_factory=list)
+    forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
+    is_all: bool = False  # nothing else was due
+    has_more: bool = False  # and it can be taken at once
+    # Of a flow that takes part in a window of the change log:
+    share: Share | None = None
+    rewinder: Rewinder | None = None
+    created: Set[str] = frozenset()  # the keys of new records, for which the target should have no row
+
+
+class DueSource(Protocol):
+    """The strategy for what is due in a flow.  Its stored position advances only in `commit`."""
+
+    measures_from: float  # earlier changes have no latency, as in a first copy
+    cursor: Cursor | None  # while its changes come from a window, and not from `take_changes`
+
+    def open(self, news: Signal) -> None:
+        """Go on from the stored position, unless it is open.  `news` is set when something may have become due."""
+
+    def take_requests(self, due: Due) -> None: ...
+
+    def take_changes(self, due: Due, most: int) -> None:
+        """Take one batch, and further ones until there are `most` keys."""
+
+    def commit(self) -> None:
+        """All that was taken is delivered or a dead letter."""
+
+    def close(self) -> None:
+        """Forget all that was taken and is not committed."""
+
+
+class DueRecords:
+    """For a flow that delivers the state of records: those that have changed, and those that were asked for."""
+
+    def __init__(self, pipeline: Pipeline, route: Route, *, takes_windows: bool) -> None:
+        self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
+        # A flow with a rate is written in small batches, so it cannot keep transactions whole.
+        self._takes_windows = takes_windows and not (route.two_way or route.flow.rate)
+        self.measures_from = 0 if has_position(pipeline.state, route) else pipeline.clock.time()
+        self.is_forced: Callable[[dict[str, Any]], bool] = lambda request: True  # or it only makes its records due
+        self.cursor: Cursor | None = None
+        self._news = Signal()
+        self._backlog: Backlog | None = None
+        self._appends: Changes | None = None
+        self._queue: queues.Reader | None = None
+        self._requests: Requests = []
+        self._is_serving = self._has_batch = False
+
+    def open(self, news: Signal) -> None:
+        if self._queue is None:
+            self._news, self._queue = news, queues.Reader(self._store, queues.outbox(self._flow.name), news)
+            if not self._route.two_way:
+                self._appends = Changes(self._store, ends_prefix(self._flow.entity), news)
+            self._follow()
+
+    def _follow(self) -> None:
+        self.cursor = self._window_cursor()
+        self._backlog = Backlog(self._pipeline, self._route, self._news) if self.cursor is None else None
+
+    def _window_cursor(self) -> Cursor | None:
+        return cursors.load(self._store, self._flow.name, self._route.fingerprint) if self._takes_windows else None
+
+    def leave_windows(self) -> None:
+        """A `Backlog` knows what to do when retention has overtaken the flow."""
+        self.cursor, self._backlog = None, Backlog(self._pipeline, self._route, self._news)
+
+    def take_requests(self, due: Due) -> None:
+        assert self._queue is not None
+        if self._appends is not None:
+            self._appends.take()
+        self._requests = self._queue.take(self._flow.batch_size)
+        if self._requests and not self._is_serving:  # once for a run of requests, such as a backfill
+            counter = state.FORCED + self._flow.name
+            self._store.rows.put(counter, self._store.rows.get(counter, 0) + 1)
+        self._is_serving = due.has_more = bool(self._requests)
+        for _, request in self._requests:
+            (due.forced if self.is_forced(request) else due.keys).extend(request["keys"])
+        due.forced = list(dict.fromkeys(due.forced))
+
+    def take_changes(self, due: Due, most: int) -> None:
+        keys = dict.fromkeys(due.keys)
+        while self._backlog is not None and not due.is_all:
+            batch = self._backlog.take()
+            self._has_batch |= batch is not None
+            due.is_all = batch is None or not batch.more
+            keys |= dict.fromkeys(batch.keys if batch else ())
+            if len(keys) >= most or self._flow.rate:
+                break
+        due.keys = list(keys)
+        due.has_more |= not due.is_all
+
+    def commit(self) -> None:
+        if self._backlog is not None and self._has_batch:
+            self._backlog.commit()
+            if self._window_cursor() is not None:  # it has caught up with the records' rows
+                self._backlog.close()
+                self._follow()
+        if self._queue is not None and self._requests:
+            self._queue.done(self._requests)
+        self._requests, self._has_batch = [], False
+
+    def close(self) -> None:
+        for each in self._backlog, self._queue, self._appends:
+            if each is not None:
+                each.close()
+        self.cursor = self._backlog = self._queue = self._appends = None
+        self._requests, self._has_batch = [], False

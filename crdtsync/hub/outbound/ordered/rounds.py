@@ -1,0 +1,75 @@
+"""The delivery loop of a partition, whose turns are the rounds of the main hub; see `joint.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.outbound.batches import Batch, Dues
+from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.outbound.loop import DeliveryLoop
+from crdtsync.hub.outbound.ordered.grouping import Grouping
+from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.partitions.seat import JointConnector, Round, Seat
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import WAKE, Worker
+
+
+class RoundLoop(DeliveryLoop):
+    def __init__(
+        self, pipeline: Pipeline, worker: Worker, flows: Sequence[Delivery], grouping: Grouping, exchange: Exchange
+    ) -> None:
+        super().__init__(pipeline, worker, flows, grouping)
+        grouping.finder.takes_all = True
+        self._exchange, self._seat = exchange, Seat(lambda: worker.stopping)
+        self._round: Round | None = None
+
+    def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
+        partition, self._seat = self._pipeline.config.partition, Seat(lambda: self._worker.stopping)
+        assert partition is not None
+        with self._exchange.serving(partition, self._worker.system, self._seat):
+            yield from super().run(candidates)
+
+    def turn(self, candidates: Sequence[Delivery]) -> Steps[bool]:
+        """Wait for a round, and deliver in it those flows that all partitions may write."""
+        self._review(candidates)
+        round = self._round = self._seat.sit({each.flow.name: each in self.active for each in candidates}, WAKE)
+        if round is None:
+            return True
+        try:
+            if flows := [each for each in self.active if each.flow.name in round.flows]:
+                self._go_on(flows)
+                yield from self._deliver_due(self._batches.taking_part(flows, flows))
+            round.leave()
+        finally:
+            round.leave("fail")
+            self._round = None
+        return True
+
+    def _give_way(self) -> Steps[None]:
+        """The other partitions would have to wait too."""
+        yield from ()
+
+    def _linger(self) -> float:
+        return 0
+
+    def _note_found(self, dues: Dues) -> None:
+        assert self._round is not None
+        self._round.planned()
+        super()._note_found(dues)
+
+    def _write(self, batch: Batch) -> None:
+        """Only the first transaction of a turn joins the round."""
+        assert self._round is not None
+        if any(part.items for part in batch.parts.values()):
+            self._worker.stand_in = JointConnector(self._worker.connector, self._round)
+        try:
+            super()._write(batch)
+        finally:
+            self._worker.stand_in = None
+        self._round.leave()
+
+    def _commit(self, dues: Dues, asked: float) -> None:
+        assert self._round is not None
+        self._round.leave()
+        super()._commit(dues, asked)
