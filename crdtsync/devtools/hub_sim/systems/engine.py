@@ -137,7 +137,7 @@ class Engine:
 
     def _renew_triggers(self, db: Transaction) -> None:
         """So a new table or column is followed from the next transaction on."""
-        installed = dict(db.rows("SELECT name, sql FROM sqlite_master WHERE type = 'trigger'"))
+        installed: dict[str, str] = dict(db.rows("SELECT name, sql FROM sqlite_master WHERE type = 'trigger'"))
         for (table,) in db.rows(TABLES):
             layout = layout_of(db, table)
             for operation in ("insert", "update", "delete"):
