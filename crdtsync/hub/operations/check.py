@@ -13,6 +13,7 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
 from crdtsync.hub.config.partitions import related_tables
+from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.identity import mix_ups
@@ -85,7 +86,9 @@ def _finding(level: str, where: str, system: str, message: str) -> Row:
 def _file(config: HubConfig) -> Iterator[Row]:
     if not config.flows:
         yield _finding("warning", config.where(), "", "The file has no [[flows]], so the hub moves no data.")
-    yield from (_finding("warning", where, "", message) for where, message in without_listener(config))
+    yield from (
+        _finding("warning", where, "", message) for where, message in chain(without_listener(config), risks(config))
+    )
     for index, level in enumerate(config.hub.escalation):
         where = config.where("hub", "escalation", index, "secret")
         try:

@@ -34,6 +34,7 @@ class Description(msgspec.Struct):
     flows: list[FlowInfo]
     partitions: dict[str, int] = {}  # by entity, for those that are in other buckets and not in `entities`
     partitioned_flows: list[FlowInfo] = []  # of those entities
+    risks: list[str] = []  # see `config/risks.py`
 
     @property
     def partition_count(self) -> int:

@@ -135,7 +135,7 @@ def status(store: State) -> Row:
         "dead_letters": letters.total(),
     }
     problems = doubts + _too_old(store, beats) + _problems(hub, beats, flows)
-    warnings = _warnings(found, beats) + _outdated(store, hub)
+    warnings = _warnings(found, beats) + _outdated(store, hub) + hub.risks
     if disputed:
         warnings.append(
             f"Unexplained stock levels that wait for a person: {disputed:,}. See: crdtsync hub conflicts list"

@@ -9,6 +9,7 @@ import msgspec
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.derived import verified_as
+from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import change_starts, cursors
@@ -105,6 +106,8 @@ def publish(pipeline: Pipeline) -> None:
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
     published = {"entities": _published_entities(config), "systems": systems, "flows": flows}
+    if config.partition is None and (risky := [message for _, message in risks(config.file or config)]):
+        published["risks"] = risky
     _note_unread_flows(pipeline)
     rows.put(state.CONFIG, published | _publish_partitions(pipeline))
     if rows.get(state.FORMAT_KEY) >= 2:

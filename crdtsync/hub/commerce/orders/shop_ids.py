@@ -6,12 +6,12 @@ those.  A customer can be in several systems, and is looked up in `People`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from crdtsync.hub.commerce.customers.people import People
 from crdtsync.hub.commerce.orders.elements import ElementMapper
-from crdtsync.hub.connector import Event
+from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.fields import Fields
@@ -105,6 +105,11 @@ class CustomerMapper(ElementMapper):
         if data is not None and not self.flow.dry_run:
             self.people.note(key, self.flow.system, mark)
         return data
+
+    def note_results(self, writes: Sequence[Write], results: Sequence[Result]) -> None:
+        for write, result in zip(writes, results, strict=True):
+            if result.status == "ok" and result.event is not None:
+                self.learn(write.key, result.event)
 
     def learn(self, key: str, event: Event) -> None:
         """From the answer to a write of a record."""

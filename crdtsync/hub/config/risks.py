@@ -1,0 +1,40 @@
+"""Settings that lose or double data.  Files with them have to keep loading, so `hub check` and the status warn."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from crdtsync.hub.connectors import connector_class
+from crdtsync.hub.spec import Flow, HubConfig
+
+
+def risks(config: HubConfig) -> Iterator[tuple[str, str]]:
+    """(`file:line`, message)."""
+    for index, flow in enumerate(config.flows):
+        if flow.inbound and not (flow.dry_run or flow.movements):
+            for key, message in _of_reader(config, flow):
+                yield config.where("flows", index, key), f"{flow.name}: {message}"
+
+
+def _fields(flow: Flow, policy: str, without: list[str]) -> set[str]:
+    names = flow.fields.keys() & (flow.map or flow.fields).keys()
+    return {name for name in names if flow.fields[name].merge == policy and name not in without}
+
+
+def _of_reader(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
+    sums, counts = _fields(flow, "sum", flow.write_only), _fields(flow, "ledger", flow.write_only)
+    if not (sums or (counts and flow.counts)):
+        return
+    connector = connector_class(config.systems[flow.system].type)
+    others = [each for each in config.flows_of(flow.system) if each.entity == flow.entity and not each.dry_run]
+    writers = [each for each in others if each.outbound and each.link == flow.link]
+    if sums and (connector.coarse_versions or (writers and not connector.marks_own_writes)):
+        reason = f"{flow.system} does not report every change in order, so one can count twice or not at all"
+        yield "map", f'`{min(sums)}` is a sum, but {reason}. Use merge = "ledger", or list it in `write_only`.'
+    if not (counts and flow.counts):
+        return
+    if connector.is_shop and any(each.movements for each in others):
+        yield "counts", "Each sale counts twice, as a change of the level and as an order. Set counts = false."
+    if not flow.verify and any(counts & _fields(each, "ledger", each.read_only) for each in writers):
+        reason = "a level that the hub has written is taken for a count, which hides sales"
+        yield "verify", f"After a restore of the hub or a lost log, {reason}. Remove verify = false."
