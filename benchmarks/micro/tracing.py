@@ -25,12 +25,15 @@ from typing import Any
 
 import crdtsync
 from crdtsync import hub
+from crdtsync.hub.commerce.orders.together import WholeDocuments
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.outbound.batches import Batches
+from crdtsync.hub.outbound.flows import OutboundFlows
+from crdtsync.hub.outbound.loop import DeliveryLoop
 
 EVENTS, PAGE = 500, 100
 POLICIES = {"mirrored": "lww", "merged": "max"}
@@ -85,13 +88,17 @@ def measure(text: str) -> float:
     with tempfile.TemporaryDirectory() as folder, crdtsync.open(folder) as node:
         pipeline = Pipeline(node, config, spans) if spans else Pipeline(node, config)
         intake = Intake(pipeline, "source")
-        delivery = Delivery(pipeline, pipeline.routes["target.item"], Source(pipeline, "target"))
+        flows = OutboundFlows(
+            pipeline, "target", Source(pipeline, "target"), None, lambda _: None, WholeDocuments(pipeline)
+        )
+        delivery = flows.deliveries["target.item"]
+        loop = DeliveryLoop(pipeline, delivery.worker, [delivery], Batches(pipeline))
         if spans:
             spans.tracer.open()
         started = time.process_time()
         for page in new_connector(config, "source").stream(None):
             intake.apply(page.events, Origin("stream", time.time()))
-            delivery._deliver([event.data["id"] for event in page.events])
+            list(loop.turn([delivery]))
         if spans:
             spans.tracer.close()
         return (time.process_time() - started) / EVENTS

@@ -17,10 +17,17 @@ from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.outbound import delivery, moves
-from crdtsync.hub.outbound.backlog import Backlog
+from crdtsync.hub.outbound import moves
+from crdtsync.hub.outbound.batches import Batches
+from crdtsync.hub.outbound.delivery import Delivery, FlowParts
+from crdtsync.hub.outbound.dues import DueRecords
+from crdtsync.hub.outbound.first_copy import FirstCopy
+from crdtsync.hub.outbound.loop import DeliveryLoop
+from crdtsync.hub.outbound.one_way import OneWay
+from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
-from tests.hub.helpers import flow
+from crdtsync.hub.tasks.worker import Worker
+from tests.hub.helpers import finish, flow
 from tests.hub.schedules import Clock
 
 SEEDS = int(os.environ.get("RENAME_SEEDS", "60"))
@@ -61,8 +68,7 @@ class Table:
         self.rows.remove(row)
         self._logged(row, deleted=True, **marks)
 
-    def may_write(self, flow):
-        return True
+    workers = surveyed = ()  # as the hub's source of the system
 
     def has_read_until(self, moment):
         """As the hub's source of the system."""
@@ -129,14 +135,20 @@ class World:
         self.backlogs.close()
         pipeline = self.pipeline = Pipeline(self.node, self.config)
         self.intakes = {each.system: Intake(pipeline, each.system) for each in self.config.flows if each.inbound}
-        self.deliveries = {
-            route.flow.system: (
-                delivery.Delivery(pipeline, route, self.tables[route.flow.system]),
-                self.backlogs.enter_context(closing(Backlog(pipeline, route))),
-            )
-            for route in pipeline.routes.values()
-            if route.flow.outbound
+        self.loops = {
+            flow.system: self.loop_of(pipeline.routes[flow.name]) for flow in self.config.flows if flow.outbound
         }
+
+    def loop_of(self, route):
+        pipeline, table = self.pipeline, self.tables[route.flow.system]
+        worker = Worker(pipeline, route.flow.name, print, route.flow.system, [route.flow])
+        planner, dues = (
+            (TwoWay if route.two_way else OneWay)(pipeline, route),
+            DueRecords(pipeline, route, takes_windows=False),
+        )
+        parts = FlowParts(pipeline, route, table, worker, FirstCopy(pipeline, route), planner, dues, False, [], [])
+        delivery = self.backlogs.enter_context(closing(Delivery(parts)))
+        return DeliveryLoop(pipeline, worker, [delivery], Batches(pipeline)), delivery
 
     # -- the hub
 
@@ -156,16 +168,17 @@ class World:
         self.intakes[name].apply(table.log[table.read :], Origin("stream", self.clock.tick()), {})
 
     def deliver(self, name):
-        flow_delivery, backlog = self.deliveries[name]
-        flow_delivery._survey()
-        return flow_delivery._deliver_next_batch(backlog)
+        """One turn.  Returns whether it has found anything."""
+        loop, delivery = self.loops[name]
+        loop._next_review = 0
+        return finish(loop.turn([delivery])) or delivery.news.is_set
 
     def step(self):
         try:
             if self.random.random() < 0.5:
                 self.read(self.random.choice(list(self.intakes)))
             else:
-                self.deliver(self.random.choice(list(self.deliveries)))
+                self.deliver(self.random.choice(list(self.loops)))
         except Unavailable:
             self.start()
             for name in self.intakes:
@@ -187,7 +200,7 @@ class World:
             for name in self.intakes:
                 while self.tables[name].read < len(self.tables[name].log):
                     self.read(name)
-            is_busy = any([self.deliver(name) for name in self.deliveries])  # noqa: C419
+            is_busy = any([self.deliver(name) for name in self.loops])  # noqa: C419
             is_busy |= logs != [len(table.log) for table in self.tables.values()]
             quiet = 0 if is_busy or any(self.pipeline.state.rows.items(state.PLACES)) else quiet + 1
             if quiet == 2:
@@ -250,8 +263,6 @@ class World:
 def test_all_tables_agree_and_keep_their_rows(seed, monkeypatch):
     for name in ("ECHO_SECONDS", "REVIEW_SECONDS"):
         monkeypatch.setattr(moves, name, 0)
-    for name in ("WAKE", "MOVING_SECONDS"):
-        monkeypatch.setattr(delivery, name, 0)
     commit = Committer.commit
 
     def interrupted_commit(*arguments, **keywords):
@@ -297,7 +308,7 @@ def test_a_new_row_under_the_key_of_one_that_leaves_survives_a_kill_after_any_co
 @pytest.fixture
 def world(monkeypatch):
     """At rest, with p1, p2 and p3 under the keys 1, 2 and 3."""
-    for module, name in ((moves, "ECHO_SECONDS"), (moves, "REVIEW_SECONDS"), (delivery, "WAKE")):
+    for module, name in ((moves, "ECHO_SECONDS"), (moves, "REVIEW_SECONDS")):
         monkeypatch.setattr(module, name, 0)
     with crdtsync.open(None) as node:
         world = World(node, 0, hazards=())
