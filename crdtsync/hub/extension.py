@@ -17,12 +17,17 @@ if TYPE_CHECKING:
     from crdtsync.hub.connector import Event, Result, Write
     from crdtsync.hub.core.pages import Arrival, Finding, Reading
     from crdtsync.hub.ids.pairs import Pairs
+    from crdtsync.hub.links.edit import Snapshot
+    from crdtsync.hub.links.intent import Intent
+    from crdtsync.hub.links.link import Link
     from crdtsync.hub.mapping.fields import Fields
     from crdtsync.hub.mapping.mapper import Mapper
     from crdtsync.hub.records.record import Record
     from crdtsync.hub.records.work import Work
     from crdtsync.hub.spec import Flow, HubConfig
     from crdtsync.hub.store.state import State
+
+Levels = dict[str, int | None]  # by field, the level to write in place of the record's, or None for no write
 
 
 class Traits(NamedTuple):
@@ -76,6 +81,16 @@ class RowMatcher(Protocol):
         """The ids to which references point in place of records that can get no row."""
 
 
+class LevelPlanner(Protocol):
+    """Decides which levels a two-way flow writes, where those differ from the record's."""
+
+    def plan(self, work: Work, record: Record, link: Link) -> Levels: ...
+
+    def confirm(
+        self, work: Work, record: Record, link: Link, intent: Intent, result: Result, after: Snapshot | None
+    ) -> None: ...
+
+
 @dataclass(frozen=True)
 class Extension:
     # -- loading a file
@@ -90,6 +105,8 @@ class Extension:
     record_follower: Callable[[HubConfig], RecordFollower]
     follow_rename: Callable[[Work, Route, Record, Record], None]  # a link has moved from one record to the other
     posted_at: Callable[[Any], float]  # of a row under `state.DOCUMENTS`, for retention
+    # -- from a record to a write.  `FlowParts` in `outbound/delivery.py` has the rest
+    level_planner: Callable[[HubConfig, Route], LevelPlanner]
     # -- local ids
     paired_entities: Callable[[HubConfig], set[str]]  # whose tables need pairs even if they are only read
     row_matchers: Callable[[HubConfig, State], dict[str, Callable[[Pairs], RowMatcher]]]  # by entity

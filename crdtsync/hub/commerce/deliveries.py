@@ -8,6 +8,7 @@ from itertools import chain
 from crdtsync.hub.commerce.actions.planner import ActionPlanner
 from crdtsync.hub.commerce.actions.starts import scanned_sources, sources_about
 from crdtsync.hub.commerce.shops import is_action
+from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.unexplained import Judge
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.logs import verifications
@@ -27,7 +28,7 @@ def extend(parts: FlowParts) -> None:
         parts.dues.is_forced = lambda request: "replay" in request  # only that sends what the planner has held back
         parts.holds.append(partial(_may_be_incomplete, store, scanned_sources(pipeline, route.flow)))
         parts.chores.append(partial(_set_old_actions_aside, parts, planner))
-    if isinstance(parts.planner, TwoWay) and route.offers:
+    if isinstance(parts.planner, TwoWay) and route.offers and isinstance(parts.planner.levels, LevelWrites):
         parts.chores.append(partial(_judge_levels, parts, Judge(pipeline, route, parts.planner.levels, parts.source)))
     if parts.is_ordered and not parts.first_copy.is_done and (sources := sources_about(pipeline, route.flow)):
         # A shipment that a backfill finds counts as old, so no new order comes before that is complete.

@@ -8,6 +8,7 @@ from crdtsync.hub.commerce.customers.pairing import customer_tables
 from crdtsync.hub.commerce.orders import checks, readers
 from crdtsync.hub.commerce.orders.stage import Documents
 from crdtsync.hub.commerce.stock.accounts import follow_rename
+from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.commerce.stock.posted import Posted
 from crdtsync.hub.extension import Extension
 
@@ -22,6 +23,7 @@ COMMERCE = Extension(
     record_follower=ShipmentLines,
     follow_rename=follow_rename,
     posted_at=Posted.time_of,
+    level_planner=LevelWrites,
     paired_entities=shops.paired_entities,
     row_matchers=customer_tables,
 )

@@ -14,10 +14,5 @@ The rules for one record in one system are in `links/`.  This package applies th
 | `slow_reads`     | leaves out of a poll what the hub has replaced since it began     |
 | `restores`       | refuses a new row under the key of one that a restore has removed |
 | `settled`        | a compiled shortcut for settled records                           |
-| `movements`      | posts the lines of a document, such as an order, to ledgers       |
 | `aliases`        | finds records by a system's own ids, for events that carry no key |
-| `documents`      | reads the lines of a document, such as an order                   |
-| `line_records`   | finds the record on which such a line is booked                   |
-| `line_locations` | finds the locations on which it is booked                         |
-| `counts`         | posts counts from a row for each product and location             |
 """

@@ -14,7 +14,6 @@ A shop has no pair table.  `mapping/shop_ids.py` translates its ids.
 | `pairs`      | the pair table, and its SQL                                          |
 | `tables`     | one database's tables with local ids, and how they are set up        |
 | `matching`   | pairs existing rows by a natural key                                 |
-| `customers`  | pairs rows with the customers that shops have brought                |
 | `reading`    | translates events                                                    |
 | `restores`   | tells a new row from a lost one that had its id                      |
 | `writing`    | translates writes, and gives ids to new rows                         |

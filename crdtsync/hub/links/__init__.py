@@ -9,5 +9,4 @@ runs them under random schedules.
 | `link`      | what a system has, what it edited, and what the hub wrote to it                   |
 | `intent`    | a write that the hub has decided on                                               |
 | `snapshots` | finds the edits of a shop, whose snapshots come late, twice and mixed with echoes |
-| `account`   | what a shop's stock level should be, and how it differs                           |
 """

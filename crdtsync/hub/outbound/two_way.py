@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from crdtsync.hub.commerce.stock.levels import Levels, LevelWrites
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.core.pages import Invalid, Item, Plan
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits.aliases import note_aliases
+from crdtsync.hub.extension import Levels
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
@@ -30,7 +30,7 @@ class TwoWay:
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled = SettledWrites(route)
-        self.levels = LevelWrites(route)
+        self.levels = route.extension.level_planner(pipeline.config, route)
         self.failures = Failures(pipeline, route)
 
     # -- plan

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 
-from crdtsync.hub.commerce.orders.shop_ids import CustomerMapper
 from crdtsync.hub.config.checks import copies_json_null
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.core.pages import Item
@@ -76,8 +75,5 @@ class Writer:
                 return [Result("retry", f"The connector failed with {describe(error)}")]
             return [*self._call(items[: len(items) // 2]), *self._call(items[len(items) // 2 :])]
         check_results(results, writes)
-        if isinstance(self._mapper, CustomerMapper):
-            for write, result in zip(writes, results, strict=True):
-                if result.status == "ok" and result.event is not None:
-                    self._mapper.learn(write.key, result.event)
+        self._mapper.note_results(writes, results)
         return results

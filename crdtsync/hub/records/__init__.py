@@ -16,7 +16,5 @@ Whatever that row cannot express expands the record, and it settles again once i
 | `spellings`    | a system's own spellings of keys                                             |
 | `departures`   | where the records went that have left a key, for late movements              |
 | `work`         | the records of one page: read once, changed in memory, committed once        |
-| `posted`       | the movements that a document has posted                                     |
-| `accounts`     | what each shop's stock level should be                                       |
 | `ledger_reads` | a record's ledgers as the store has them now                                 |
 """

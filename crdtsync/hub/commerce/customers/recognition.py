@@ -1,4 +1,4 @@
-"""Decides which record a shop's customer is, when the hub first meets them.  `mapping/people.py` keeps the answer.
+"""Decides which record a shop's customer is, when the hub first meets them.  `people.py` keeps the answer.
 
 An account speaks for the customer, so its changes are edits.  An order has the name and address that were typed into
 one checkout.  It creates a customer whom the hub lacks, and never changes one.

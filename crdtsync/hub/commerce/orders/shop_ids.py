@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.commerce.customers.people import People
 from crdtsync.hub.commerce.orders.elements import ElementMapper
-from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.mapping.fields import Fields
@@ -108,14 +108,10 @@ class CustomerMapper(ElementMapper):
 
     def note_results(self, writes: Sequence[Write], results: Sequence[Result]) -> None:
         for write, result in zip(writes, results, strict=True):
-            if result.status == "ok" and result.event is not None:
-                self.learn(write.key, result.event)
-
-    def learn(self, key: str, event: Event) -> None:
-        """From the answer to a write of a record."""
-        who = self.identity(event.data)
-        if who.id and not event.deleted and self.people.account(self.flow.system, who.id) is None:
-            self.people.note(key, self.flow.system, who.mark, id=who.id)
+            if result.status == "ok" and result.event is not None and not result.event.deleted:
+                who = self.identity(result.event.data)
+                if who.id and self.people.account(self.flow.system, who.id) is None:
+                    self.people.note(write.key, self.flow.system, who.mark, id=who.id)
 
 
 class OrderMapper(ElementMapper):

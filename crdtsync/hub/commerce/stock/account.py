@@ -71,7 +71,7 @@ class Account(Struct, array_like=True):
     """Of one level of one record in one system."""
 
     expected: int
-    basis: Any  # what the record and the link had when this was last true; see `records/accounts.py`
+    basis: Any  # what the record and the link had when this was last true; see `accounts.py`
     # The first level includes the orders from before the first of these times, and none from after the second.
     opened_from: float
     opened_until: float

@@ -1,4 +1,4 @@
-"""The stored accounts of a shop's stock levels; see `links/account.py`.
+"""The stored accounts of a shop's stock levels; see `account.py`.
 
 A record's accounts in one system share a row.  It is not the link's, because it changes in the batch that posts an
 order, before the links of that page are written.  Only the node that runs the system writes it, and only from format 2

@@ -1,4 +1,4 @@
-"""Plans and confirms the stock levels of a two-way flow whose system sells by itself; see `links/account.py`."""
+"""Plans and confirms the stock levels of a two-way flow whose system sells by itself; see `account.py`."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from crdtsync.hub.commerce.stock.account import Account
 from crdtsync.hub.commerce.stock.accounts import Accounts, ByField, basis_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
+from crdtsync.hub.extension import Levels
 from crdtsync.hub.links.edit import Snapshot
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at_count, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-
-Levels = dict[str, int | None]  # by field, the level to write in place of the record's, or None for no write
+from crdtsync.hub.spec import HubConfig
 
 
 class LevelWrites:
     """Only the flow's own thread uses it."""
 
-    def __init__(self, route: Route) -> None:
+    def __init__(self, config: HubConfig, route: Route) -> None:
         self._route, self.accounts = route, Accounts(route)
         self.waiting: dict[str, float] = {}  # by key, since when a record has something to judge
         self.disputed: dict[str, list[str]] = {}  # by key, the ids of a record's open conflicts
