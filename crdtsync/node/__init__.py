@@ -1,6 +1,7 @@
 """The embedded node, which ties together the store, the replication engine and the transport.
 
 `node.Node` is the entry point, and `aio` is its asyncio interface. It is built from:
+- `machine`: the clock, the disk and the threads, which the hub's simulator replaces.
 - `resources`: the store, its background threads and the TLS identity.
 - `local` and `operations`: the write path, and the checks of whether the node may be read or written.
 - `bucket`: the backend of the handles. `listings`, `large_reads`, `chunked_read` and `bulk_reads` read without blocking
@@ -12,6 +13,8 @@
 - `maintenance`, with the jobs `reaper` and `escrow`: key expiry and bounded counters.
 - `light`: uploads and subscriptions of light clients.
 - `backups`, `rescue`, `status`, `health`: administration.
+
+The modules import each other in one direction only: a part that calls back into `local` does so through `replica`.
 
 Any thread may call a node. The store lock guards the data; the engine runs only on its own thread. Errors that reach
 the caller pass through `LocalReplica.refused`, which counts and logs them.

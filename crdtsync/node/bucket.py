@@ -39,6 +39,7 @@ from crdtsync.storage.summaries import SUMMARIZED
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
+    from crdtsync.node.queries import Queries
     from crdtsync.query.live import Live
     from crdtsync.query.results import Rows
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
@@ -51,16 +52,15 @@ class Bucket(TypedAccessors, BulkCalls):
     """A named group of keys, with the same handles and listings as a node. Its first write creates it."""
 
     __slots__ = (
-        "_local", "_object", "_runner", "_store", "_sync_each", "batch_bytes_max", "depth_max", "key_bytes_max",
-        "name", "value_bytes_max",
-        "writer",
+        "_local", "_object", "_queries", "_runner", "_store", "_sync_each", "batch_bytes_max", "depth_max",
+        "key_bytes_max", "name", "value_bytes_max", "writer",
     )  # fmt: skip
 
-    def __init__(self, local: LocalReplica, name: str) -> None:
+    def __init__(self, local: LocalReplica, name: str, queries: Queries) -> None:
         self.name = name
         if name.startswith(PARTITION):
             local.holdings.guard_partitions()
-        self._local = local
+        self._local, self._queries = local, queries
         self._store = local.store
         self._sync_each = local.config.durability == "each"
         self.writer = local.store.core.writer
@@ -389,15 +389,15 @@ class Bucket(TypedAccessors, BulkCalls):
 
     def sql(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Rows:
         """Run a `select` over this bucket's records. See Node.sql."""
-        return self._local.queries.run(Request(self.name, query, parameters, timeout))
+        return self._queries.run(Request(self.name, query, parameters, timeout))
 
     def index(self, table: str, *fields: str, drop: bool = False) -> None:
         """Create or drop an index of a table in this bucket. See Node.index."""
-        self._local.queries.index(self.name, table, fields, drop)
+        self._queries.index(self.name, table, fields, drop)
 
     def live(self, query: str, parameters: Parameters = (), *, timeout: float | None = None) -> Live:
         """Follow the result of a query over this bucket's records. See Node.live."""
-        return self._local.queries.live(Request(self.name, query, parameters, timeout))
+        return self._queries.live(Request(self.name, query, parameters, timeout))
 
     # -- position and changes
 

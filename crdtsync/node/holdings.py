@@ -9,7 +9,7 @@ partition, which "everything" does not include.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, BucketReadOnly, CrdtsyncError
 from crdtsync.membership.placement import (
@@ -30,15 +30,27 @@ from crdtsync.membership.records import Holding, Patterns
 from crdtsync.replication.peers import MEMBER
 
 if TYPE_CHECKING:
-    from crdtsync.node.replica import Replica
+    from crdtsync.config import Config
+    from crdtsync.replication.engine import Engine
+    from crdtsync.storage.store import Store
 
 NAMES_SHOWN = 5  # holders that an error message lists
+
+
+class Holder(Protocol):
+    """The part of a `LocalReplica` that its holdings use."""
+
+    store: Store
+    config: Config
+    engine: Engine | None
+
+    def refused(self, error: CrdtsyncError) -> CrdtsyncError: ...
 
 
 class Holdings:
     """What this node may read and write. Thread-safe."""
 
-    def __init__(self, local: Replica) -> None:
+    def __init__(self, local: Holder) -> None:
         self._local, self._store = local, local.store
         self.checked = False  # False: every bucket is held, and stays so until `restrict` is called
         self.version = 0  # changes whenever the buckets of this node may have

@@ -22,7 +22,6 @@ from crdtsync.node.holdings import Holdings
 from crdtsync.node.maintenance import Alarm
 from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
-from crdtsync.node.queries import Queries
 from crdtsync.node.sessions import Sessions
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, STARTING_OVER
 from crdtsync.rows.keys import Place, check_bucket
@@ -47,7 +46,7 @@ class LocalReplica:
 
     outcome = WriteOutcome  # for the batches that `fast_exit` applies
 
-    def __init__(self, store: Store, config: Config, directory: str | None = None, clock: Clock = SYSTEM_CLOCK) -> None:
+    def __init__(self, store: Store, config: Config, clock: Clock = SYSTEM_CLOCK) -> None:
         self.store = store
         self.config = config
         self.clock = clock
@@ -57,7 +56,6 @@ class LocalReplica:
         self.holdings: Holdings = Holdings(self)
         self.notifier: ChangeNotifier = ChangeNotifier(store)
         self.sessions: Sessions = Sessions(self, self.notifier)
-        self.queries = Queries(self, directory)
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
         self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked

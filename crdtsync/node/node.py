@@ -30,6 +30,7 @@ from crdtsync.node.local import LocalReplica
 from crdtsync.node.machine import THIS_MACHINE, Machine
 from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
 from crdtsync.node.maintenance import Job
+from crdtsync.node.queries import Queries
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from crdtsync.backup.writer import Stream
     from crdtsync.node.aio import AioNode
     from crdtsync.node.network import Network
+    from crdtsync.node.query_source import QuerySource
     from crdtsync.storage.backup.merge import Merged
     from crdtsync.storage.compaction import Compacted
     from crdtsync.transport.base import Transport
@@ -101,9 +103,9 @@ class Node(TypedAccessors, BulkCalls):
         self._closed = False
         self._resources = open_store(path, config, machine)
         self._store = self._resources.store
-        self.local = LocalReplica(self._store, config, self._resources.path, machine.clock)
+        self.local = LocalReplica(self._store, config, machine.clock)
         self.notifier, self.sessions = self.local.notifier, self.local.sessions
-        self.queries = self.local.queries
+        self.queries = Queries(self.local, self._resources.path, self._query_source)
         self._buckets: dict[str, Bucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
         self._object = self._default._object
@@ -143,6 +145,11 @@ class Node(TypedAccessors, BulkCalls):
         self._network = Network(self.local, self.sessions, transport, self.tls, self._machine)
         self._network.start(while_waiting, progress)
 
+    def _query_source(self) -> QuerySource:
+        from crdtsync.node.query_source import QuerySource
+
+        return QuerySource(self.local, self.queries)
+
     # -- identity
 
     @property
@@ -170,7 +177,7 @@ class Node(TypedAccessors, BulkCalls):
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
-                bucket = Bucket(self.local, keys.check_bucket(name))
+                bucket = Bucket(self.local, keys.check_bucket(name), self.queries)
             except CrdtsyncError as error:
                 raise self.local.refused(error) from None
             if len(self._buckets) < self.config.buckets_max:  # which bounds this cache

@@ -17,6 +17,7 @@ from crdtsync.storage.filenames import QUERY
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
+    from crdtsync.query.copies import Host
     from crdtsync.query.engine import Engine
 
 PAUSE_MIN = 0.005  # s between two runs of a live query
@@ -25,8 +26,9 @@ PAUSE_MIN = 0.005  # s between two runs of a live query
 class Queries:
     """Thread-safe."""
 
-    def __init__(self, local: LocalReplica, directory: str | None) -> None:
-        self._local = local
+    def __init__(self, local: LocalReplica, directory: str | None, open_source: Callable[[], Host]) -> None:
+        """`open_source` returns the store as the index reads it."""
+        self._local, self._open_source = local, open_source
         self._folder = None if directory is None else Path(directory, QUERY)
         self._engine: Engine | None = None
         self._starting = threading.Lock()
@@ -43,10 +45,9 @@ class Queries:
             if self._closed:
                 raise Closed("The node has been closed.")
             if self._engine is None:
-                from crdtsync.node.query_source import QuerySource
                 from crdtsync.query.engine import Engine
 
-                config, source = self._local.config, QuerySource(self._local)
+                config, source = self._local.config, self._open_source()
                 self._engine = Engine(source, self._folder, config.query_timeout, config.query_bytes_max)
             return self._engine
 

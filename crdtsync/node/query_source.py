@@ -19,6 +19,7 @@ from crdtsync.storage.feed.changes import LogScan
 
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
+    from crdtsync.node.queries import Queries
 
 PAGE = 1024  # keys of a listing
 KEYS_AT_ONCE = 256  # read per kernel call, during which the GIL is held
@@ -28,9 +29,9 @@ SEEN_MAX = 200_000  # keys that a pass over the feed remembers, to read each onc
 class QuerySource:
     """Implements `crdtsync.query.copies.Host`."""
 
-    def __init__(self, local: LocalReplica) -> None:
+    def __init__(self, local: LocalReplica, queries: Queries) -> None:
         self.lock = local.store.lock
-        self._local = local
+        self._local, self._queries = local, queries
 
     def cursor(self, bucket: str, prefix: str, after: Position | None) -> FeedCursor:
         """Return a cursor at a saved position, or at the end of the feed. Raises FeedLost, BucketNotHeld."""
@@ -38,13 +39,13 @@ class QuerySource:
 
     def page(self, bucket: str, prefix: str, after: str) -> list[tuple[str, Any]]:
         """Return the next keys after the key `after`, with their values."""
-        items = Bucket(self._local, bucket).items(prefix, start=after)
+        items = Bucket(self._local, bucket, self._queries).items(prefix, start=after)
         by_key = (each for each in groupby(items, itemgetter(0)) if each[0] != after)
         return [(key, _value({item.type: item.value for item in found})) for key, found in islice(by_key, PAGE)]
 
     def read(self, bucket: str, keys: list[str], large: bool) -> Page:
         """Read keys. Without `large`, leave out those with more rows than one hold of the store's lock should read."""
-        page, source = Page([], [], []), Bucket(self._local, bucket)
+        page, source = Page([], [], []), Bucket(self._local, bucket, self._queries)
         for first in range(0, len(keys), KEYS_AT_ONCE):
             some = keys[first : first + KEYS_AT_ONCE]
             for key, record in zip(some, maps_read(source.writer, bucket, some), strict=True):

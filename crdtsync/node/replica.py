@@ -5,29 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
+from crdtsync.node.holdings import Holder, Holdings
+
 if TYPE_CHECKING:
-    from crdtsync.config import Config
     from crdtsync.errors import CrdtsyncError
-    from crdtsync.node.holdings import Holdings
-    from crdtsync.replication.engine import Engine
-    from crdtsync.storage.store import Store
     from crdtsync.storage.txn import Txn as StoreTxn
     from crdtsync.support.clock import Clock
 
 T = TypeVar("T")
 
 
-class Replica(Protocol):
+class Replica(Holder, Protocol):
     """A store and the checks that guard access to it. `LocalReplica` implements this and documents each member."""
 
-    store: Store
-    config: Config
     clock: Clock
-    engine: Engine | None
     holdings: Holdings
     write_refusal: Callable[[], CrdtsyncError] | None
-
-    def refused(self, error: CrdtsyncError) -> CrdtsyncError: ...
 
     def check(self) -> None: ...
 

@@ -81,7 +81,7 @@ STEP = st.one_of(
 
 def bucket_on(store: Store) -> Bucket:
     """Return the default bucket of a store without background threads."""
-    return Bucket(LocalReplica(store, store.config), "default")
+    return Bucket(LocalReplica(store, store.config), "default", queries=None)
 
 
 def outcome(call: Callable[[], Any]) -> str:
