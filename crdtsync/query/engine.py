@@ -22,7 +22,7 @@ from typing import TypeVar
 from crdtsync.errors import Closed, CrdtsyncError, IndexFailed, InvalidKey, QueryTimeout
 from crdtsync.query.compiler import Plan, compile_query
 from crdtsync.query.copies import COPIES_MAX, INDEXES_MAX, Copies, Host
-from crdtsync.query.feed import Copy, FeedLost, Selection, catch_up
+from crdtsync.query.feed import Copy, FeedLost, Selection, catch_up, follow
 from crdtsync.query.live import Seen, Update
 from crdtsync.query.parameters import bind
 from crdtsync.query.parser import parse
@@ -171,7 +171,7 @@ class Engine:
         else:
             if plan is not None and (plan.wide or not wide):
                 return plan
-        copies = self._current(prepared.selections, deadline, timeout)
+        copies = self._current(prepared.selections, timeout, deadline)
         plan, versions = prepared.plan, [copy.table.schema_version for copy in copies]
         if plan is None or wide > plan.wide or copies != prepared.copies or versions != prepared.schema_versions:
             tables = {name: copy.table for name, copy in zip(prepared.statement.tables, copies, strict=True)}
@@ -201,12 +201,18 @@ class Engine:
             self._copies, self._indexes = None, index.indexes
             index.discard()
 
-    def _current(self, selections: Sequence[Selection], deadline: float, timeout: float) -> list[Copy]:
-        """Return tables that have caught up. Needs the lock, and releases it between the steps."""
+    def _current(
+        self, selections: Sequence[Selection], timeout: float = FOREVER, deadline: float | None = None
+    ) -> list[Copy]:
+        """Return tables that have caught up. Needs the lock, and releases it between the steps.
+
+        Only a query has a `deadline`, and needs its tables to show one moment.
+        """
+        bring_up = follow if deadline is None else catch_up
         while True:
             index = self._opened()
             copies = [index.get(each) for each in selections]
-            steps = catch_up(self._host, list(dict.fromkeys(copies)), index.transaction)
+            steps = bring_up(self._host, list(dict.fromkeys(copies)), index.transaction)
             while not any(copy.dropped for copy in copies):
                 try:
                     next(steps)
@@ -224,7 +230,7 @@ class Engine:
                 finally:
                     self._lock.acquire()
                 self._opened()
-                if time.monotonic() > deadline:
+                if deadline is not None and time.monotonic() > deadline:
                     raise QueryTimeout(f"The query was still copying its tables after {timeout:g} s.", hint=COPYING)
 
     def _maintain(self, work: Callable[[Copies], T]) -> T:
@@ -248,7 +254,7 @@ class Engine:
 
         def change(copies: Copies) -> None:
             if wanted:  # first, since it is faster to index all rows at once
-                self._current([Selection.whole(index.bucket, index.table)], time.monotonic() + FOREVER, FOREVER)
+                self._current([Selection.whole(index.bucket, index.table)])
             self._opened().set_index(index, wanted)
 
         self._maintain(change)
@@ -275,7 +281,7 @@ class Engine:
     def _follow_once(self, index: Copies) -> None:
         for selection in index.wanted():
             try:
-                self._current([selection], time.monotonic() + FOREVER, FOREVER)
+                self._current([selection])
             except Closed:
                 raise
             except CrdtsyncError as error:  # such as a bucket that is no longer held; a query would raise it

@@ -6,6 +6,7 @@ place in the feed before it lists the records, so whatever changes during the li
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -17,7 +18,7 @@ from crdtsync.query.tables import Record, Table
 
 ATOMIC_EVENTS = 2500  # changes of fields that are read in one hold of the store's lock: a few milliseconds
 STEP_KEYS, STEP_SCANS = 4096, 32  # after which one step stops reading the feed
-PASSES_MAX = 3  # over the feed, after which `catch_up` no longer waits for the writers to leave a small enough rest
+SETBACKS_MAX = 3  # steps in which writers have outrun a query's copying, after which they have to wait for it
 BACKLOG_MIN, EVENTS_PER_ROW = 100_000, 100  # beyond both, listing the records again is faster than reading the feed
 
 
@@ -156,27 +157,57 @@ Transaction = Callable[[], AbstractContextManager[object]]
 
 
 def catch_up(source: Source, copies: Sequence[Copy], transaction: Transaction) -> Iterator[None]:
-    """Bring tables up to at least the moment of the call. Yields between two steps, when others may use the copies.
+    """Bring tables to one moment, that of the call or a later one, so that they show no half of a batch.
 
-    The last changes are read in one hold of the store's lock, so that at the end the tables show one moment and no half
-    of a batch. The exceptions are large keys, and writers that outrun the copying for PASSES_MAX passes.
+    Yields between two steps, when others may use the copies. The last changes are read in one hold of the store's lock.
+    Writers that never leave so few, or keep changing a large key, have to take turns with the copying: see `_Race`.
 
     Raises FeedLost, and the errors of the store and of SQLite. The copies that are `torn` then must be dropped.
     """
+    yield from _list(copies, transaction)
+    race = _Race()
+    while not _take_turn(source, copies, transaction, race.steps_in_turn):
+        yield
+        race.note(sum(copy.cursor.backlog() for copy in copies))
+
+
+def follow(source: Source, copies: Sequence[Copy], transaction: Transaction) -> Iterator[None]:
+    """Like `catch_up`, but never hold writers back. The tables may then also have some of the later changes."""
+    yield from _list(copies, transaction)
+    goals = {copy: copy.cursor.passes + 2 for copy in copies}  # the pass that is under way began before the call
+    while not _advance(source, copies, transaction) and any(copy.cursor.passes < goals[copy] for copy in copies):
+        yield
+
+
+class _Race:
+    """Decides how many steps the copying takes while it keeps writers out: none as long as it gains on them.
+
+    The number doubles until it does gain, however fast they write.
+    """
+
+    def __init__(self) -> None:
+        self.steps_in_turn = 0
+        self._least = self._last = math.inf  # of the backlog
+        self._setbacks = 0  # since it was least
+
+    def note(self, backlog: int) -> None:
+        """Take the number of unread events after the writers have had their turn."""
+        if backlog < self._least:
+            self._least, self._setbacks = backlog, 0
+        elif backlog >= self._last:
+            self._setbacks += 1
+        if self._setbacks == SETBACKS_MAX:
+            self.steps_in_turn = 2 * self.steps_in_turn or 1
+            self._least, self._setbacks = backlog, 0
+        self._last = backlog
+
+
+def _list(copies: Sequence[Copy], transaction: Transaction) -> Iterator[None]:
     for copy in copies:
         while not copy.listed:
             with _changing([copy]), transaction():
                 copy.step()
             yield
-    goals = [copy.cursor.passes + PASSES_MAX for copy in copies]
-    while not _finish(source, copies, transaction):
-        unfinished = [copy for copy, goal in zip(copies, goals, strict=True) if copy.cursor.passes < goal]
-        if not unfinished:
-            return
-        for copy in unfinished:
-            with _changing([copy]), transaction():
-                copy.step()
-        yield
 
 
 @contextmanager
@@ -189,15 +220,36 @@ def _changing(copies: Sequence[Copy]) -> Iterator[None]:
         raise
 
 
-def _finish(source: Source, copies: Sequence[Copy], transaction: Transaction) -> bool:
-    """Copy all remaining changes. Returns False, and does nothing, if they are too many for one step."""
+def _take_turn(source: Source, copies: Sequence[Copy], transaction: Transaction, steps: int) -> bool:
+    """Take so many steps while writers are kept out, or one beside them. Returns whether the tables show one moment."""
+    if not steps:
+        return _advance(source, copies, transaction)
+    with source.lock:
+        for _ in range(steps):
+            _advance(source, copies, transaction)
+            if all(copy.is_current() for copy in copies):
+                return True
+    return False
+
+
+def _advance(source: Source, copies: Sequence[Copy], transaction: Transaction) -> bool:
+    """Copy all remaining changes, or the next ones if they are many. Returns whether the tables show one moment.
+
+    They may not after a large key, which is read later than the others. The next call finds out whether it had changed.
+    """
     with _changing(copies):
         pages = _last_changes(source, copies)
         if pages is not None and any(any(page) for page in pages):
             with transaction():
                 for copy, page in zip(copies, pages, strict=True):
                     copy.apply(page)
-    return pages is not None
+    if pages is not None:
+        return not any(page.large for page in pages)
+    for copy in copies:
+        if copy.cursor.backlog():
+            with _changing([copy]), transaction():
+                copy.step()
+    return False
 
 
 def _last_changes(source: Source, copies: Sequence[Copy]) -> list[Page] | None:

@@ -8,9 +8,11 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -233,6 +235,66 @@ def test_a_query_sees_whole_batches_across_tables(node: crdtsync.Node, monkeypat
     finally:
         stop.set()
         writer.join()
+
+
+def write_whenever_possible(node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch, write: Any) -> list[int]:
+    """Call `write(number)` around each read of the index at which a writer could get in. Returns the numbers so far."""
+    monkeypatch.setattr(engine, "FOLLOW_INTERVAL", 3600)
+    numbers, read = [], QuerySource.read
+    apply = tables.Table.apply
+
+    def take_turn() -> None:
+        if not node.local.store.lock._is_owned():
+            numbers.append(len(numbers) + 1)
+            write(numbers[-1])
+
+    monkeypatch.setattr(QuerySource, "read", lambda *arguments: (take_turn(), read(*arguments))[1])
+    monkeypatch.setattr(tables.Table, "apply", lambda *arguments: (apply(*arguments), take_turn())[0])
+    monkeypatch.setattr(engine, "time", SimpleNamespace(**vars(time) | {"sleep": lambda seconds: take_turn()}))
+    take_turn()
+    return numbers
+
+
+def test_a_query_sees_whole_batches_of_a_writer_that_outruns_it(
+    node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write(number: int) -> None:
+        node.update_many({f"{table}:{key}": {"number": number} for table in ("a", "b") for key in range(20)})
+
+    monkeypatch.setattr(feed, "ATOMIC_EVENTS", 10)
+    numbers = write_whenever_possible(node, monkeypatch, write)
+    for _ in range(3):
+        written = numbers[-1]
+        (seen,) = column(node.sql("select number from a union select number from b"))
+        assert seen >= written
+
+
+def test_a_query_sees_whole_batches_that_change_a_large_record(
+    node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write(number: int) -> None:
+        with node.batch():
+            node.map("t:large")["number"] = node.map("t:small")["number"] = number
+
+    node.map("t:large").orset("members").update(range(1500))
+    numbers = write_whenever_possible(node, monkeypatch, write)
+    for _ in range(3):
+        written = numbers[-1]
+        (seen,) = column(node.sql("select distinct number from t"))
+        assert seen >= written
+
+
+def test_the_background_thread_holds_back_no_writer(node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(feed, "ATOMIC_EVENTS", 10)
+    write_whenever_possible(node, monkeypatch, lambda n: node.update_many({f"t:{key}": {"n": n} for key in range(40)}))
+    is_locked, apply = [], tables.Table.apply
+    lock = node.local.store.lock
+    monkeypatch.setattr(
+        tables.Table, "apply", lambda *arguments: (is_locked.append(lock._is_owned()), apply(*arguments))
+    )
+    node.index("t", "n")
+    node.queries.purge()
+    assert set(is_locked) == {False}
 
 
 def test_an_offline_till_queries_what_it_holds(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
