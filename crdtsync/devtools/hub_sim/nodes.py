@@ -14,9 +14,10 @@ from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.errors import Closed
 from crdtsync.node.node import Node, TransportFactory
 
-# Rarer than by default, so that an idle node costs little.  Heartbeats are not, since failover depends on them.
+# Rarer than by default, so that a run costs little.  A member counts as absent once its link is cut, whatever these are.
 SETTINGS: dict[str, Any] = {
-    "checkpoint_interval": 10.0, "collect_interval": 5.0, "pull_interval": 5.0, "segment_bytes": 8 * 2**20,
+    "checkpoint_interval": 10.0, "collect_interval": 10.0, "pull_interval": 10.0, "heartbeat_interval": 3.0,
+    "push_delay": 0.02, "segment_bytes": 8 * 2**20,
 }  # fmt: skip
 
 
