@@ -22,10 +22,11 @@ demo-flights:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.flights
 	$(BIN)/crdtsync demo $(DEMO_ARGS)
 
+# A recent pip resolves the packages in about half the time of the one that comes with Python 3.11.
 $(VENV)/.tools: pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit("crdtsync needs Python 3.11 or newer, this is " + sys.version) if sys.version_info < (3, 11) else None'
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	$(PIP) install -U "setuptools>=77" "Cython>=3.1,<4"
+	$(PIP) install -U --no-compile "pip>=25" "setuptools>=77" "Cython>=3.1,<4"
 	@touch $@
 
 # The kernels are rebuilt when their sources change. Everything else runs directly from the tree.

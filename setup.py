@@ -34,6 +34,7 @@ def extensions() -> list[Extension]:
     flags = ["-O0", "-g", "-UNDEBUG"] if debug else ["-O3", "-g0", "-fno-strict-aliasing"]
     if sanitize:
         flags = ["-O1", "-g", "-UNDEBUG", "-fno-strict-aliasing", *SANITIZERS]
+    flags.append("-Wno-misleading-indentation")  # this check of Python's -Wall is very slow on files of this size
     link_flags = SANITIZERS if sanitize else []
     declared = [
         Extension(name, [source], extra_compile_args=flags, extra_link_args=link_flags)
@@ -49,4 +50,4 @@ def extensions() -> list[Extension]:
     return modules
 
 
-setup(ext_modules=extensions())
+setup(ext_modules=extensions(), options={"build_ext": {"parallel": len(SOURCES)}})
