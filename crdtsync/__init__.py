@@ -9,14 +9,16 @@ Names are imported on first use, so that a program that is only a client does no
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from crdtsync import errors
 from crdtsync.errors import CrdtsyncError
-from crdtsync.support import moved as _moved  # noqa: F401  (it installs the finder of old import paths)
 
 if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+
     from crdtsync import aio as aio
     from crdtsync.client import Client, connect
     from crdtsync.config import ClusterSettings, Config, ConnectConfig, ServeConfig
@@ -121,3 +123,17 @@ if not TYPE_CHECKING:  # a type checker would take it to mean that every name ex
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *__all__, "aio"})
+
+
+class _OldPaths:
+    """Finds the modules that have moved. As the last finder, it loads their table only when an import would fail."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if not name.startswith("crdtsync."):
+            return None
+        from crdtsync.support.moved import MovedModules
+
+        return MovedModules().find_spec(name)
+
+
+sys.meta_path.append(_OldPaths())
