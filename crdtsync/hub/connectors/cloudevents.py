@@ -19,7 +19,6 @@ from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 
 STRUCTURED = "application/cloudevents+json"
-BATCH = "application/cloudevents-batch+json"
 REQUIRED = ("id", "source", "specversion", "type")
 PREFIXES = ("ce-", "ce_", "cloudevents_", "cloudevents:")  # of attributes in HTTP, Kafka and AMQP headers
 CHANGE = "crdtsyncchange"  # the attribute which says that the data is one change, and not a record

@@ -25,16 +25,20 @@ import math
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 from urllib.parse import unquote
 
 from crdtsync.hub.connector import Event, Problem, Write
 from crdtsync.hub.connectors import change_messages, cloudevents
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tracing import context
 
 Format = Literal["json", "cloudevents", "debezium"]
+FormatOption = Annotated[
+    Format, about('Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md).')
+]
 
 ID = "crdtsync-id"
 VERSION = "crdtsync-version"

@@ -21,6 +21,7 @@ from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Connector, Event, Page
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.httpclient import check_url
+from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Flow, Table
 
@@ -218,17 +219,9 @@ class SQS(Connector):
             self.client.close()
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
-        results: list[Result] = []
-        batch: list[dict[str, Any]] = []
-        total = 0
-        for write in writes:
-            entry, size = _entry(flow, write)
-            if batch and (len(batch) == BATCH_MAX or total + size > BATCH_BYTES_MAX):
-                results += self._send(flow, batch)
-                batch, total = [], 0
-            batch.append(entry)
-            total += size
-        return results + (self._send(flow, batch) if batch else [])
+        sized = (_entry(flow, write) for write in writes)
+        batches = within_size(sized, lambda entry_and_size: entry_and_size[1], BATCH_BYTES_MAX, BATCH_MAX)
+        return [result for batch in batches for result in self._send(flow, [entry for entry, _ in batch])]
 
     def _send(self, flow: Flow, batch: list[dict[str, Any]]) -> list[Result]:
         entries = [{"Id": str(index), **entry} for index, entry in enumerate(batch)]

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import islice
-from typing import Any, Literal, TypeVar
+from collections.abc import Iterable
+from typing import Any, Literal
 
 from msgspec import Struct
 
 from crdtsync.hub.connector import Event, Write
+from crdtsync.hub.kit.batching import chunks as chunks
 from crdtsync.hub.links.edit import Snapshot, Version
 from crdtsync.hub.links.intent import Intent
 from crdtsync.hub.spec import Flow
 
-T = TypeVar("T")
 Outcome = Literal["applied", "unchanged", "duplicate", "filtered", "ignored", "quarantined", "dry_run"]
 Replaced = dict[str, dict[str, list[Any]]]  # by the key of a link's row and by field, values that writes have replaced
 EXTREME = (RecursionError, ArithmeticError)  # what reading a very deep value or a huge number raises
@@ -109,9 +108,3 @@ class Plan(Struct):
     catch_up: bool = False  # a stock level differs without a known cause: read the orders, and plan again
     doubts: dict[str, Snapshot] = {}  # by key, the `History.alternatives` behind `refs`
     placed: list[str] = []  # keys that take part in a rename.  Those whose rows have yet to move have no item
-
-
-def chunks(items: Iterable[T], size: int = 200) -> Iterator[list[T]]:
-    remaining = iter(items)
-    while some := list(islice(remaining, size)):
-        yield some

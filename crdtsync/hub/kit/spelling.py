@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 import re
 import unicodedata
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from urllib.parse import unquote
@@ -15,6 +16,11 @@ DIGITS_MAX = 18  # of a number with leading zeros
 _NUMBER = re.compile(r"\+?(-?)0*([0-9]+?)(?:\.0*|(\.[0-9]*?)0*)?")
 _TIME_STAMP = re.compile(r"\d{4}-\d\d-\d\d[ t]\d\d:\d\d.*")
 _UUID = re.compile(r"\{?[0-9a-f]{8}(?:-?[0-9a-f]{4}){3}-?[0-9a-f]{12}\}?")
+
+
+def joined_key(parts: Sequence[str]) -> str:
+    """A record's key, from the texts of its columns."""
+    return parts[0] if len(parts) == 1 else "/".join(part.replace("%", "%25").replace("/", "%2F") for part in parts)
 
 
 def plain_form(key: str) -> str:

@@ -15,7 +15,7 @@ from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
-from crdtsync.hub.operations.reading import backlog, chunks, is_key, record_keys, wait_until
+from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
@@ -24,7 +24,6 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 
-Row = dict[str, Any]
 NO_VALUE: Any = object()
 NO_BACKFILL = "There is nothing to backfill: "
 REFUSAL = "The resolution by "  # how the hub's reason for refusing a value starts

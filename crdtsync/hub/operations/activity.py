@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from crdtsync.hub.logs import metrics
 from crdtsync.hub.logs.stats import Totals
-from crdtsync.hub.operations.reading import instant
+from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.store.state import State
-
-Row = dict[str, Any]
 
 
 def activity(store: State, minutes: int = 30) -> Row:

@@ -12,14 +12,13 @@ from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.values import plain
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.letters import replay_stored
-from crdtsync.hub.operations.reading import shown
+from crdtsync.hub.operations.reading import Row, shown
 from crdtsync.hub.operations.views import stored_letter
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State
 
-Row = dict[str, Any]
 AT_THE_SOURCE = "Correct it in its system, and drop this letter."
 
 

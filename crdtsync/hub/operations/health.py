@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.logs import cursors, metrics, verifications
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.stats import Histogram
 from crdtsync.hub.operations.description import Description, FlowInfo
-from crdtsync.hub.operations.reading import instant
+from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.store.state import State
 
-Row = dict[str, Any]
 FAILING = ("open", "fallback", "retrying")
 STATES = (*FAILING, "stopped", "paused", "waiting", "running")  # of a flow; the worst of its threads counts
 RECENT_SECONDS = 30  # latency counts for the minutes that reach into this time

@@ -16,13 +16,11 @@ from crdtsync.hub.logs.change_log import ChangeLog, Entry
 from crdtsync.hub.merge.policies import UNDO
 from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
-from crdtsync.hub.operations.reading import instant, shown
+from crdtsync.hub.operations.reading import Row, instant, shown
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State
-
-Row = dict[str, Any]
 
 
 class _Kept(NamedTuple):

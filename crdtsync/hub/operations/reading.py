@@ -6,16 +6,18 @@ import json
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from types import NoneType
-from typing import Any, TypeVar
+from typing import Any
 
-from crdtsync.hub.core.pages import chunks as chunks
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.batching import chunks as chunks
+from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import MASK, masked
 from crdtsync.hub.store.state import State
 from crdtsync.support.clock import Clock
 
-T = TypeVar("T")
+Row = dict[str, Any]  # of a result, ready for JSON
+
 YEAR_10000 = 253_402_300_800
 SHOWN_DEPTH_MAX = 40  # more than a record can have, and less than the limits of common JSON parsers
 
@@ -71,10 +73,4 @@ def backlog(store: State, queue: str, until: str = "~") -> tuple[int, float | No
 
 def wait_until(clock: Clock, condition: Callable[[], Any], deadline: float) -> bool:
     """Whether the condition came to hold before a time of `clock.monotonic`."""
-    pause = 0.01
-    while not condition():
-        if clock.monotonic() >= deadline:
-            return False
-        clock.sleep(pause)
-        pause = min(2 * pause, 0.25)
-    return True
+    return any(condition() for _ in looks(deadline - clock.monotonic(), clock=clock))

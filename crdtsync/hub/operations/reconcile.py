@@ -31,7 +31,7 @@ from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatc
 from crdtsync.hub.operations.description import check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.listing import Listed, Listing
-from crdtsync.hub.operations.reading import shown
+from crdtsync.hub.operations.reading import Row, shown
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.partitions.layout import part_in
 from crdtsync.hub.spec import Entity, Flow, HubConfig
@@ -39,7 +39,6 @@ from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 
-Row = dict[str, Any]
 MAX_DELETES = 100
 CONFLICTS = "See `crdtsync hub conflicts list`."
 DECIDE = f"The hub asks what to do in a conflict. {CONFLICTS}"

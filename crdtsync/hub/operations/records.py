@@ -10,13 +10,12 @@ from typing import Any
 from crdtsync.hub.mapping.values import TYPES, converter
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.operations.reading import is_key
+from crdtsync.hub.operations.reading import Row, is_key
 from crdtsync.hub.spec import Field
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State
 
-Row = dict[str, Any]
 NAME_FIELDS = ("title", "name", "displayname", "fullname", "label", "subject", "number", "reference")
 NAME_CHARACTERS = 200
 IN_ITS_SYSTEM = "Change it in its system."

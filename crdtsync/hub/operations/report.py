@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from datetime import UTC, date, datetime, time, timedelta
-from typing import Any
 
 from crdtsync.hub.logs import metrics
 from crdtsync.hub.logs.stats import Totals
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.status import queue_sizes
 from crdtsync.hub.store.state import State
-
-Row = dict[str, Any]
 
 
 def report(store: State, day: date | None = None, days: int = 7) -> Row:

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.store.state import State
-
-Row = dict[str, Any]
 
 
 def systems(store: State) -> list[Row]:

@@ -8,8 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from crdtsync.hub.operations.health import STATES
-
-Row = dict[str, Any]
+from crdtsync.hub.operations.reading import Row
 
 VERIFICATION_STATES = ("decision", "failed", "gap", "drift", "pending", "off", "verified")  # the worst first
 ADVISED_COMMAND = re.compile(r"crdtsync hub (conflicts|reconcile) [^`]*")  # those that cover one partition

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Any
 
 from crdtsync.hub.config import derived
 from crdtsync.hub.logs import verifications
@@ -11,13 +10,11 @@ from crdtsync.hub.operations import health, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.partitions import in_partition, partitions_with
-from crdtsync.hub.operations.reading import wait_until
+from crdtsync.hub.operations.reading import Row, wait_until
 from crdtsync.hub.spec import QUERY
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 from crdtsync.support.threads import ThreadPool
-
-Row = dict[str, Any]
 
 
 def verify(store: State, name: str = "", *, wait: float = 600) -> list[Row]:

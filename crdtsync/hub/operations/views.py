@@ -17,7 +17,7 @@ from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition
-from crdtsync.hub.operations.reading import chunks, instant, is_key, record_keys, shown
+from crdtsync.hub.operations.reading import Row, chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.operations.status import outbound_lags
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
@@ -27,7 +27,6 @@ from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import MASK, is_sealed
 from crdtsync.hub.store.state import State
 
-Row = dict[str, Any]
 # What only a conflict about a whole flow has.  One that an earlier release has opened lacks all but the first two.
 OF_FLOW_CONFLICTS = {"flow": "", "cause": "", "why": "", "effects": [], "always": "", "is_always": False}
 OUT_OF_REACH = (BucketNotHeld, CallFailed, DeadlineExceeded, Unreachable, NotFound)  # the last: it has never run

@@ -10,9 +10,8 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
-import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -22,6 +21,7 @@ from msgspec import Meta, Struct
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files.columns import arrow_schema
+from crdtsync.hub.kit.waiting import looks
 from crdtsync.support import portable
 
 MANIFEST, COMMIT = "_manifest.json", ".commit"
@@ -68,14 +68,10 @@ class Dataset:
             os.close(descriptor)
 
     def _lock(self, descriptor: int) -> None:
-        deadline = time.monotonic() + LOCK_SECONDS
-        while True:
-            try:
+        for _ in looks(LOCK_SECONDS, longest_pause=0.05):
+            with suppress(BlockingIOError):
                 return fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    raise Unavailable(f"{self.folder} is locked by another writer or a reconciliation.") from None
-                time.sleep(0.05)
+        raise Unavailable(f"{self.folder} is locked by another writer or a reconciliation.")
 
     def create(self) -> None:
         """Make the folder, durably."""

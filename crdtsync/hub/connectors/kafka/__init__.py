@@ -39,10 +39,7 @@ class Kafka(Connector, SharesStream):
             super().__post_init__()
 
     class Options(Table, kw_only=True):
-        format: Annotated[
-            messages.Format,
-            about('Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md).'),
-        ] = "json"
+        format: messages.FormatOption = "json"
         value_schema: Annotated[
             str, about('Outbound: write Avro, with the schema in this file or with the subject\'s `"latest"`.')
         ] = ""

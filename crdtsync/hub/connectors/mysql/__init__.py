@@ -30,7 +30,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
+from crdtsync.hub.connector import Page, Problem, Range, Result, Write
 from crdtsync.hub.connectors.mysql import horizon, identity, lineage
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
@@ -47,25 +47,17 @@ from crdtsync.hub.connectors.mysql.settings import Settings
 from crdtsync.hub.connectors.mysql.snapshot import Snapshot
 from crdtsync.hub.connectors.mysql.whole_rows import MySQLRows
 from crdtsync.hub.connectors.mysql.writer import Writer
-from crdtsync.hub.connectors.sql import table_modes
-from crdtsync.hub.connectors.sql.connector import SqlConnector
+from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
-RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
-
 AnyWriter = TypeVar("AnyWriter", bound=Writer)
 
 
-class MySQL(SqlConnector):
+class MySQL(SqlServer):
     Settings = Settings
-    Options = table_modes.Options
-    serves_partitions = True
-    marks_own_writes = True
-    scans_cheaply = True
-    has_json_null = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
@@ -73,13 +65,6 @@ class MySQL(SqlConnector):
         self._mark = self.settings.mark or system.name
         self._schema = Schema(self._db, flows, lambda flow: self.keeps_json_null(flow))  # the hub sets that later
         self._marks, self._epochs = Marks(self._schema, self._mark), Epochs(self._schema)
-
-    @classmethod
-    def renames_in_place(cls, flow: Flow) -> bool:
-        return bool(flow.options.mode != "history")
-
-    def validate(self) -> list[Problem]:
-        return list(table_modes.validate(self.flows))
 
     def check(self) -> list[Problem]:
         with unavailable_on_error():
@@ -101,9 +86,6 @@ class MySQL(SqlConnector):
     def stream(self, position: Any) -> Iterator[Page]:
         with unavailable_on_error(), closing(Replication(self._schema, self._mark, position)) as replication:
             yield from replication.follow()
-
-    def lists_records(self, flow: Flow) -> bool:
-        return bool(flow.options.mode != "outbox")
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         with unavailable_on_error():
@@ -152,24 +134,9 @@ class MySQL(SqlConnector):
                 self._marks.put(flow.resource)
                 yield writer
 
-    def _offset_for(self, flow: Flow) -> int | None:
-        """What versions add to the count of transactions; None if no flow reads the table, whose rows need none."""
-        if not self._schema.is_read(flow.resource):
-            return None
-        offset = 0
-
-        def is_recognised() -> bool:
-            nonlocal offset
-            if not (stored := self.stream_position()):
-                return True
-            position = Position.load(stored)
-            offset = position.offset
-            is_same = position.server == self._db.server.identity
-            return is_same and horizon.has_applied(self._db, lineage.transactions_of(position))
-
-        if not horizon.comes_true(is_recognised, RECOGNITION_SECONDS):
-            raise Unavailable(
-                f"The server may have been restored or replaced. The table {flow.resource} waits until the hub has "
-                f"read its log: see that the hub runs, and that no inbound flow of {self.system.name} is paused."
-            )
-        return offset
+    def _recognised_offset(self) -> int | None:
+        if not (stored := self.stream_position()):
+            return 0
+        position = Position.load(stored)
+        is_same = position.server == self._db.server.identity
+        return position.offset if is_same and horizon.has_applied(self._db, lineage.transactions_of(position)) else None

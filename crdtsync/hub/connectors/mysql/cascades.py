@@ -9,11 +9,9 @@ import time
 from collections.abc import Iterable
 from typing import NamedTuple
 
-import pymysql
-
 from crdtsync.hub.connector import IDLE_SECONDS
 from crdtsync.hub.connectors.mysql import horizon
-from crdtsync.hub.connectors.mysql.database import DENIED, error_number
+from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring
 from crdtsync.hub.connectors.mysql.referrers import Referrers
 from crdtsync.hub.connectors.mysql.row_events import Row
 from crdtsync.hub.connectors.mysql.tables import Name, Reference, Relation, Tables
@@ -44,12 +42,9 @@ def ancestry(tables: Tables, followed: list[Relation]) -> dict[Name, Relation | 
     waiting = list(found.values())
     while waiting:
         for name in {reference.table for reference in acting(waiting.pop())} - found.keys():
-            try:
+            found[name] = None
+            with Ignoring(*DENIED):
                 found[name] = tables.find(name)
-            except pymysql.MySQLError as error:
-                if error_number(error) not in DENIED:
-                    raise
-                found[name] = None
             waiting.append(found[name])
     return found
 

@@ -11,7 +11,7 @@ from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import cascades, horizon, marks, requirements
 from crdtsync.hub.connectors.mysql.binlog import BinaryLog, NotInLog
-from crdtsync.hub.connectors.mysql.database import DENIED, error_number, quote, quoted, text_literal
+from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring, error_number, quote, quoted, text_literal
 from crdtsync.hub.connectors.mysql.horizon import LogStatus
 from crdtsync.hub.connectors.mysql.keys import BINARY
 from crdtsync.hub.connectors.mysql.schema import Schema
@@ -76,11 +76,8 @@ class Checker:
         yield from (Problem(obstacle, key="url") for obstacle in obstacles)
         if not self._db.one("SELECT @@log_bin"):
             return
-        try:
+        with Ignoring(*DENIED):
             self._status = horizon.log_status(self._db)
-        except pymysql.MySQLError as error:
-            if error_number(error) not in DENIED:
-                raise
         if self._status is None or self._is_refused_the_log():
             grant = self._grant("REPLICATION SLAVE, REPLICATION CLIENT", "*.*")
             yield Problem(f"The user cannot read the binary log. Run: {grant}", key="url")

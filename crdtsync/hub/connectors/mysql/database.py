@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import sqlite3
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.mysql.fence import enter
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
+from crdtsync.hub.kit.batching import within_size
 
 CONNECT_SECONDS = 10
 SOCKET_MARGIN = 2  # s that the server gets to report its own timeout
@@ -69,26 +70,22 @@ def table_name(resource: str) -> str:
     return ".".join(map(quote, resource.split(".", 1)))
 
 
-def in_groups(texts: Iterable[str]) -> Iterator[list[str]]:
-    """As many in each as can be sent at once.  A longer text is alone."""
-    group: list[str] = []
-    size = 0
-    for text in texts:
-        if group and size + len(text) > SCRIPT_CHARACTERS:
-            yield group
-            group, size = [], 0
-        group.append(text)
-        size += len(text)
-    if group:
-        yield group
-
-
 def error_number(error: pymysql.MySQLError) -> int:
     return error.args[0] if error.args and isinstance(error.args[0], int) else 0
 
 
 def error_text(error: pymysql.MySQLError) -> str:
     return " ".join(str(error.args[-1] if error.args else "").split()).rstrip(".") or "the connection is closed"
+
+
+class Ignoring(AbstractContextManager[None]):
+    """Like `suppress`, for the server's errors with these numbers."""
+
+    def __init__(self, *numbers: int) -> None:
+        self._numbers = numbers
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        return isinstance(error, pymysql.MySQLError) and error_number(error) in self._numbers
 
 
 @contextmanager
@@ -233,7 +230,7 @@ class Database:
     def run(self, statements: Iterable[str]) -> list[int]:
         """Execute statements in order, several in each round trip.  Returns the id that each has generated, or 0."""
         ids = []
-        for script in in_groups(statements):
+        for script in within_size(statements, len, SCRIPT_CHARACTERS):
             with self.connection.cursor() as cursor:
                 cursor.execute(";".join(script))
                 ids.append(cursor.lastrowid)

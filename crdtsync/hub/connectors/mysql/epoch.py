@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import zlib
 
-import pymysql
-
-from crdtsync.hub.connectors.mysql.database import DENIED, STARTED, error_number, text_literal
+from crdtsync.hub.connectors.mysql.database import DENIED, STARTED, Ignoring, text_literal
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Relation, condition
 
@@ -26,11 +24,8 @@ class Epochs:
         view = "innodb_sys_tables" if self._db.server.is_mariadb else "innodb_tables"
         name = "/".join(table.name)
         names = f"name = {text_literal(name)} OR LEFT(name, {len(name) + 1}) = {text_literal(name + '#')}"
-        try:
+        with Ignoring(*DENIED):
             query = f"SELECT table_id, space FROM information_schema.{view} WHERE {names} ORDER BY 1"
             return self._db.query(query) if self._sees_storage else None
-        except pymysql.MySQLError as error:
-            if error_number(error) not in DENIED:
-                raise
-            self._sees_storage = False
-            return None
+        self._sees_storage = False
+        return None

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import logging
 import random
-import time
 from typing import Any
 
 import pymysql
@@ -23,6 +22,7 @@ from pymysql.constants import ER
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.kit.terms import Term
+from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.store.state import short_digest
 
 log = logging.getLogger("crdtsync.hub")
@@ -53,7 +53,7 @@ def enter(cursor: Any, fence: Fence, database: str, timeout: float) -> None:
         session.require_token()  # after the listing, so that no session of a later term is killed once it is in
     if others:
         log.info("%s: ending %d sessions of the node that had the role", fence.system, len(others))
-        session.kill(others, time.monotonic() + timeout)
+        session.kill(others, timeout)
     term.fenced_systems.add(fence.system)
 
 
@@ -103,15 +103,14 @@ class _Session:
     def _holds(self, lock: int | str, id: int) -> bool:
         return bool(self._one(f"SELECT IS_USED_LOCK('{self._prefix}:{lock}')") == id)
 
-    def kill(self, others: dict[int, int], deadline: float) -> None:
+    def kill(self, others: dict[int, int], timeout: float) -> None:
         """A session keeps its seat until its transaction is rolled back."""
         self._term.require()
         killed = {seat: id for seat, id in others.items() if self._kill(id)}
-        for seat, id in killed.items():
-            while self._holds(seat, id):
-                if time.monotonic() >= deadline:
-                    raise Unavailable(f"MySQL's connection {id} of the node that had {self._term.name} does not end.")
-                time.sleep(WAIT_SECONDS)
+        for _ in looks(timeout, WAIT_SECONDS):
+            if not (left := [id for seat, id in killed.items() if self._holds(seat, id)]):
+                return
+        raise Unavailable(f"MySQL's connection {left[0]} of the node that had {self._term.name} does not end.")
 
     def _kill(self, id: int) -> bool:
         """Returns whether that was allowed.  Without leases the server's timeouts are left to do it."""

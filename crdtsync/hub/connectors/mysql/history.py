@@ -11,6 +11,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import values
 from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.writer import Results, Writer
+from crdtsync.hub.kit.batching import chunks
 
 ROWS_AT_ONCE = 100
 
@@ -27,8 +28,7 @@ class HistoryWriter(Writer):
     def apply(self, batch: list[int]) -> Results:
         sql.require_columns(self.flow, self.table.columns, self.flow.options.history_columns)
         self.lock(self.keys[index] for index in batch)  # keeps a second hub out
-        for start in range(0, len(batch), ROWS_AT_ONCE):
-            some = batch[start : start + ROWS_AT_ONCE]
+        for some in chunks(batch, ROWS_AT_ONCE):
             rows = self.db.query(self.sendable(" UNION ALL ".join(map(self._last_period, some))))
             periods = {index: _Period(*rest) for index, *rest in rows}
             self.db.run([statement for index in some for statement in self._changes(index, periods.get(index))])

@@ -6,14 +6,14 @@ may be streamed, before it becomes visible.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from crdtsync.hub.connector import IDLE_SECONDS, Unavailable
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql import gtids
 from crdtsync.hub.connectors.mysql.database import Database
 from crdtsync.hub.connectors.mysql.gtids import GtidSet
+from crdtsync.hub.kit.waiting import looks
 
 
 class LogStatus(NamedTuple):
@@ -71,15 +71,6 @@ def _place(file: str, offset: int | str) -> tuple[int, int]:
     return int(file.rpartition(".")[2]), int(offset)
 
 
-def comes_true(condition: Callable[[], bool], seconds: float) -> bool:
-    deadline, pause = time.monotonic() + seconds, 0.0005
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(pause := min(pause * 2, IDLE_SECONDS))
-    return True
-
-
 def _await(db: Database, condition: Callable[[], bool]) -> None:
-    if not comes_true(condition, db.settings.timeout):
+    if not any(condition() for _ in looks(db.settings.timeout)):
         raise Unavailable("The server has logged a transaction that it does not commit. It may wait for a replica.")

@@ -12,7 +12,7 @@ from typing import Any
 import pymysql
 from pymysql.constants import ER
 
-from crdtsync.hub.connectors.mysql.database import DENIED, Database, error_number, table_name, text_literal
+from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, table_name, text_literal
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
@@ -53,12 +53,9 @@ def identify(db: Database, system: str, flows: Sequence[Flow], stored: Any) -> I
 
 
 def _marks(db: Database) -> list[Mark]:
-    try:
+    rows = []
+    with Ignoring(*MISSING, *DENIED):
         rows = db.query(f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}")
-    except pymysql.MySQLError as error:
-        if error_number(error) not in (*MISSING, *DENIED):
-            raise
-        return []
     return [Mark(hub.decode(), system.decode(), counter) for hub, system, counter in rows]
 
 
@@ -96,20 +93,15 @@ def leave_mark(db: Database, mark: Mark) -> bool:
     )
     if db.one("SELECT @@global.read_only") not in (0, "OFF"):
         return False
-    try:
+    with Ignoring(*DENIED, *READ_ONLY):
         _run_on_table(db, upsert)
-    except pymysql.MySQLError as error:
-        if error_number(error) not in (*DENIED, *READ_ONLY):
-            raise
-        return False
-    return True
+        return True
+    return False
 
 
 def _run_on_table(db: Database, statement: str) -> None:
     """A user who may not create the table may still use one that an administrator has made."""
-    try:
+    with Ignoring(ER.NO_SUCH_TABLE):
         db.run([statement])
-    except pymysql.MySQLError as error:
-        if error_number(error) != ER.NO_SUCH_TABLE:
-            raise
-        db.run([CREATE, statement])
+        return
+    db.run([CREATE, statement])

@@ -9,6 +9,7 @@ from typing import Any
 from crdtsync.hub.connectors.mysql import values
 from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.tables import Column, Relation
+from crdtsync.hub.kit.batching import chunks
 
 Key = tuple[Any, ...]  # values as they are read from the table
 
@@ -19,8 +20,6 @@ BINARY = ("binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob")
 class KeyColumns:
     def __init__(self, table: Relation, names: Sequence[str]) -> None:
         self.names, self._columns = names, [table.columns[name] for name in names]
-        # Whether the server may take two different keys for equal, by case, accents or trailing spaces.
-        self.is_lenient = any(_is_lenient(column) for column in self._columns)
 
     def of_row(self, row: Mapping[str, Any]) -> Key:
         return tuple([row[name] for name in self.names])
@@ -58,9 +57,7 @@ class KeyColumns:
 
     def any_of(self, keys: Iterable[Key]) -> Iterator[str]:
         """Conditions of a bounded size, which together select the rows of the keys."""
-        listed = list(keys)
-        for start in range(0, len(listed), KEYS_AT_ONCE):
-            some = listed[start : start + KEYS_AT_ONCE]
+        for some in chunks(keys, KEYS_AT_ONCE):
             if len(self.names) == 1:
                 column = self._columns[0]
                 yield f"{quote(column.name)} IN ({', '.join([values.literal(column, key[0]) for key in some])})"
@@ -82,6 +79,7 @@ def texts(key: Key) -> list[str]:
 
 
 def _is_lenient(column: Column) -> bool:
+    """Whether the server may take two different keys for equal, by case, accents or trailing spaces."""
     is_exact = (column.collation or "").endswith(("_nopad_bin", "_0900_bin"))
     return column.charset is not None and column.type != "json" and not is_exact
 

@@ -12,6 +12,7 @@ from crdtsync.hub.connectors.mysql.gtids import GtidSet
 from crdtsync.hub.connectors.mysql.position import Position
 from crdtsync.hub.connectors.mysql.row_events import OPERATIONS
 from crdtsync.hub.connectors.mysql.transactions import BEGINNINGS, Beginning, beginning_of
+from crdtsync.hub.kit.waiting import looks
 
 COMMIT_SECONDS = 1.0  # for which MySQL may have streamed a transaction that it does not list yet
 OFFSET_MARGIN = 1 << 30  # transactions.  Scans and writes may have used later versions than the stream
@@ -28,7 +29,7 @@ def transactions_of(position: Position) -> GtidSet:
 def resume(db: Database, position: Position) -> list[Gap]:
     """Move the position to where this server's log goes on.  Returns what was missed."""
     done, is_same_server = transactions_of(position), position.server == db.server.identity
-    has_all = horizon.comes_true(lambda: horizon.has_applied(db, done), COMMIT_SECONDS)
+    has_all = any(horizon.has_applied(db, done) for _ in looks(COMMIT_SECONDS))
     agrees = _has_last_transaction(db, position) if has_all else False
     if agrees is False:
         _skip_to_the_end(db, position)

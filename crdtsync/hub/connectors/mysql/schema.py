@@ -18,9 +18,6 @@ class Schema:
         self.tables, self.charsets = Tables(db), Charsets(db)
         self._sources: dict[str, Source] = {}
 
-    def is_read(self, resource: str) -> bool:
-        return any(flow.inbound and flow.resource == resource for flow in self.flows)
-
     def source(self, resource: str) -> Source:
         """With the columns that the table has now.  It is the same object while they stay.  Raises Unavailable."""
         table, known = self.tables.require(resource), self._sources.get(resource)

@@ -7,12 +7,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing
 from typing import Any
 
-import pymysql
-
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import horizon, values
-from crdtsync.hub.connectors.mysql.database import Database, error_number, quote, quoted
+from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote, quoted
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
 from crdtsync.hub.connectors.mysql.shares import share_filter
@@ -85,13 +83,10 @@ class Snapshot:
     def _has_checksum(self, first: Key | None, last: Key | None, known: str) -> bool:
         """One row more than the checksum is of shows a difference, however much the range has grown."""
         rows = self._select(f"{self._hash} AS hash", first, last, int(known.partition("-")[0]) + 1)
-        try:
+        with Ignoring(*TIMED_OUT):
             ((count, hashes),) = self._db.query(f"SELECT count(*), coalesce(sum(hash), 0) FROM ({rows}) page")
-        except pymysql.MySQLError as error:
-            if error_number(error) not in TIMED_OUT:
-                raise
-            return False  # the rows may have become huge, and reading them splits the range
-        return self._checksum(count, int(hashes)) == known
+            return self._checksum(count, int(hashes)) == known
+        return False  # the rows may have become huge, and reading them splits the range
 
     def _page(self, columns: str, after: Key | None, until: Key | None) -> tuple[list[Raw], bool]:
         """The rows that fit, and whether more may follow.  Large rows lower the number that it asks for next."""

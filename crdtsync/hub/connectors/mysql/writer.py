@@ -15,12 +15,13 @@ import pymysql
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import horizon, keys, refusals, requirements, values
-from crdtsync.hub.connectors.mysql.database import in_groups, quote, quoted
+from crdtsync.hub.connectors.mysql.database import SCRIPT_CHARACTERS, quote, quoted
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import RowFormat, version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
+from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.spec import Flow
 
 OK, STALE = Result(), Result("stale", ROW_EXISTS)
@@ -139,7 +140,7 @@ class Writer:
     def insertions(self, rows: Iterable[dict[str, str]]) -> Iterator[str]:
         """Rows in succession share a statement if they have the same columns."""
         for names, group in groupby(rows, tuple):
-            for tuples in in_groups(f"({', '.join(row.values())})" for row in group):
+            for tuples in within_size((f"({', '.join(row.values())})" for row in group), len, SCRIPT_CHARACTERS):
                 yield self.sendable(f"INSERT INTO {self.table.sql} ({quoted(names)}) VALUES {', '.join(tuples)}")
 
     def sendable(self, statement: str) -> str:

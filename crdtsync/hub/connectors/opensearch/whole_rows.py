@@ -13,6 +13,7 @@ from crdtsync.hub.connectors.documents import stored_event
 from crdtsync.hub.connectors.opensearch.server import PAGE, Server
 from crdtsync.hub.connectors.opensearch.settings import index_of
 from crdtsync.hub.connectors.opensearch.writer import ID_BYTES_MAX
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow
 
@@ -27,8 +28,8 @@ class Content(TypedDict):
 def look_up(server: Server, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
     """It also sees what the index has not refreshed yet."""
     ids, rows = [write.key for write in writes if 0 < len(write.key.encode()) <= ID_BYTES_MAX], {}
-    for start in range(0, len(ids), PAGE):
-        for id, source in _sources(server, index_of(flow), ids[start : start + PAGE]).items():
+    for some in chunks(ids, PAGE):
+        for id, source in _sources(server, index_of(flow), some).items():
             rows[id] = WholeRow(stored_event(flow, id, deepcopy(source)).data, Content(id=id, source=source))
     return [rows.get(write.key) for write in writes]
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple
 
@@ -24,6 +24,7 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.messages import record_of
 from crdtsync.hub.connectors.opensearch.server import INDEX_ERRORS, PAGE, Server, reason_of
 from crdtsync.hub.connectors.opensearch.settings import index_of
+from crdtsync.hub.kit.batching import chunks, within_size
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tracing.context import batch_headers
 
@@ -46,6 +47,9 @@ class Item(NamedTuple):
     place: int  # of its write in the batch
     actions: list[bytes]
 
+    def size(self) -> int:
+        return sum(map(len, self.actions))
+
 
 class Tombstones:
     def __init__(self, server: Server) -> None:
@@ -54,10 +58,10 @@ class Tombstones:
     def versions(self, ids: list[str]) -> dict[str, int]:
         """Of those tombstones that exist."""
         versions = {}
-        for start in range(0, len(ids), PAGE):
+        for some in chunks(ids, PAGE):
             response = self._server.client.mget(
                 index=self.index,
-                body={"ids": ids[start : start + PAGE]},
+                body={"ids": some},
                 _source="false",
                 filter_path="docs._id,docs._version,docs.error.type,docs.error.reason",
             )
@@ -117,10 +121,11 @@ class Batch:
         items = []
         for place, version in versions.items():
             try:
-                items.append(Item(place, self._actions(self._writes[place], version, self._ids[place])))
+                if actions := self._actions(self._writes[place], version, self._ids[place]):
+                    items.append(Item(place, actions))
             except (TypeError, ValueError) as error:
                 self._results[place] = Result("rejected", f"The record cannot be indexed: {error}")
-        for chunk in _chunks(items, self._server.settings.request_bytes_max):
+        for chunk in within_size(items, Item.size, self._server.settings.request_bytes_max):
             self._bulk(chunk)
 
     def _actions(self, write: Write, version: int, tombstone: str) -> list[bytes]:
@@ -193,18 +198,3 @@ def _with_numbers(value: Any) -> Any:
         raise ValueError(f"{value} is not a number that an index can hold.")
     text = str(value)
     return msgspec.Raw(f"{text}.0" if text.lstrip("-").isdigit() else text)
-
-
-def _chunks(items: list[Item], bytes_max: int) -> Iterator[list[Item]]:
-    chunk: list[Item] = []
-    size = 0
-    for place, actions in items:
-        more = sum(map(len, actions))
-        if chunk and size + more > bytes_max:
-            yield chunk
-            chunk, size = [], 0
-        if actions:
-            chunk.append(Item(place, actions))
-            size += more
-    if chunk:
-        yield chunk

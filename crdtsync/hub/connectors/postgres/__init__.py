@@ -37,7 +37,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -45,7 +44,7 @@ from typing import Any
 
 import psycopg2
 
-from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefused, Write
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres import checks, fence, identity
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
@@ -57,28 +56,20 @@ from crdtsync.hub.connectors.postgres.position import Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.renames import Renamer
 from crdtsync.hub.connectors.postgres.replication import Replication
-from crdtsync.hub.connectors.postgres.settings import Options, Settings
+from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
 from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS, Writer
-from crdtsync.hub.connectors.sql import table_modes
-from crdtsync.hub.connectors.sql.connector import SqlConnector
+from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sql.table_sources import columns_with_json_null
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
-RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
 
-
-class Postgres(SqlConnector):
+class Postgres(SqlServer):
     Settings = Settings
-    Options = Options
-    serves_partitions = True
-    marks_own_writes = True
-    scans_cheaply = True
-    has_json_null = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
@@ -89,13 +80,6 @@ class Postgres(SqlConnector):
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
         self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
         self._was_refused = False  # the last transaction was, at its commit
-
-    @classmethod
-    def renames_in_place(cls, flow: Flow) -> bool:
-        return bool(flow.options.mode != "history")
-
-    def validate(self) -> list[Problem]:
-        return list(table_modes.validate(self.flows))
 
     def check(self) -> list[Problem]:
         with unavailable_on_error():
@@ -108,9 +92,6 @@ class Postgres(SqlConnector):
     def stream(self, position: Any) -> Iterator[Page]:
         with unavailable_on_error(), closing(Replication(self.db, self.publication, position)) as replication:
             yield from replication.follow(Acknowledgements(self.replicated_until))
-
-    def lists_records(self, flow: Flow) -> bool:
-        return bool(flow.options.mode != "outbox")
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         with unavailable_on_error():
@@ -174,22 +155,11 @@ class Postgres(SqlConnector):
     def _json_nulls(self, resource: str, columns: list[str]) -> list[str]:
         return columns_with_json_null(self.flows, resource, columns, self.keeps_json_null)
 
-    def _offset_for(self, flow: Flow) -> int | None:
-        """What versions add to this server's LSNs; None if no flow reads the table, whose rows then need none."""
-        if not any(reader.resource == flow.resource for reader in self.publication.flows):
+    def _recognised_offset(self) -> int | None:
+        if not (stored := self.stream_position()):
+            return int(self.settings.lsn_offset)
+        position = Position.load(stored, self.settings.lsn_offset)
+        if position.server not in self._recognised and not is_recognised(self.db, self.publication, position):
             return None
-        deadline = time.monotonic() + RECOGNITION_SECONDS
-        while True:
-            stored, setting = self.stream_position(), self.settings.lsn_offset
-            if not stored:
-                return int(setting)
-            position = Position.load(stored, setting)
-            if position.server in self._recognised or is_recognised(self.db, self.publication, position):
-                self._recognised.add(position.server)
-                return position.offset
-            if time.monotonic() >= deadline:
-                raise Unavailable(
-                    f"The server may have been restored or replaced. The table {flow.resource} waits until the hub has "
-                    f"read its log: see that the hub runs, and that no inbound flow of {self.system.name} is paused."
-                )
-            time.sleep(RECOGNITION_SECONDS / 8)
+        self._recognised.add(position.server)
+        return position.offset

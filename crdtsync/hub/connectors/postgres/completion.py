@@ -5,7 +5,6 @@ The row may have changed again by now.  Its later events then follow, so the rec
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -17,6 +16,7 @@ from crdtsync.hub.connectors.postgres import paging, values
 from crdtsync.hub.connectors.postgres.database import Database
 from crdtsync.hub.connectors.postgres.rows import Source
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.kit.waiting import looks
 
 XIDS = 1 << 32  # the stream has only the low half of a transaction's id
 
@@ -55,19 +55,16 @@ def _lacks(source: Source | None, event: Event, moved_ids: set[int]) -> bool:
 
 def _await_visibility(db: Database, xids: set[int]) -> None:
     """A commit can be streamed before others see it, as while it waits for a synchronous standby."""
-    deadline = time.monotonic() + db.settings.timeout
-    while True:
-        _, next_xid, running = db.one("SELECT pg_current_snapshot()::text").split(":")
+    for _ in looks(db.settings.timeout, longest_pause=0.005):
+        next_xid, running = db.one("SELECT pg_current_snapshot()::text").split(":")[1:]
         open_xids = {int(xid) % XIDS for xid in running.split(",") if xid}
         xids = {xid for xid in xids if xid in open_xids or (xid - int(next_xid)) % XIDS < XIDS // 2}
         if not xids:
             return
-        if time.monotonic() > deadline:
-            raise Unavailable(
-                f"The transaction {min(xids)} has committed but is not visible, so the hub cannot read the values "
-                "that the stream leaves out. See whether it waits for a standby in synchronous_standby_names."
-            )
-        time.sleep(0.005)
+    raise Unavailable(
+        f"The transaction {min(xids)} has committed but is not visible, so the hub cannot read the values "
+        "that the stream leaves out. See whether it waits for a standby in synchronous_standby_names."
+    )
 
 
 def _fill(db: Database, source: Source, events: list[Event]) -> int:

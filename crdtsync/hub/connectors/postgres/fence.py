@@ -13,7 +13,6 @@ No step holds a lock between two statements that another node would have to wait
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -26,6 +25,7 @@ from crdtsync.hub.connectors.postgres.poolers import is_proxied
 from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.fences import TABLE, WAIT_SECONDS, Fence, superseded
 from crdtsync.hub.kit.terms import Term
+from crdtsync.hub.kit.waiting import looks
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -70,16 +70,15 @@ def _enter(cursor: Any, fence: Fence, term: Term, timeout: float) -> None:
         raise superseded(term)
     if term.is_lone:
         return
-    deadline = time.monotonic() + timeout
     ended: set[int] = set()
-    while earlier := _earlier_sessions(cursor, term, role):
-        if time.monotonic() >= deadline:
-            raise Unavailable(f"The PostgreSQL processes {earlier} of the node that had {term.name} do not end.")
+    for _ in looks(timeout, WAIT_SECONDS):
+        if not (earlier := _earlier_sessions(cursor, term, role)):
+            return
         if not ended:
             log.info("%s: ending %d sessions of the node that had the role", fence.system, len(earlier))
         _terminate(cursor, term, [pid for pid in earlier if pid not in ended])
         ended.update(earlier)
-        time.sleep(WAIT_SECONDS)
+    raise Unavailable(f"The PostgreSQL processes {earlier} of the node that had {term.name} do not end.")
 
 
 def _raise_token(cursor: Any, term: Term) -> int:

@@ -7,11 +7,11 @@ locks until it is visible.  So an LSN is safe once the transactions that were th
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 
-from crdtsync.hub.connector import IDLE_SECONDS, Unavailable
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.postgres.database import Database, Relation, tree_sql
+from crdtsync.hub.kit.waiting import looks
 
 WRITERS = f"""
     SELECT virtualtransaction, pid FROM pg_locks
@@ -39,13 +39,11 @@ class Horizon:
 
     def wait(self) -> Iterator[None]:
         """Yields now and then until there is a safe LSN."""
-        deadline, pause = time.monotonic() + self.db.settings.timeout, 0.005
-        while not self.advance():
-            if time.monotonic() > deadline:
-                processes = ", ".join(map(str, self.writers.values()))
-                raise Unavailable(
-                    f"The scan of {self.table.name} waits for an open transaction that wrote to it, "
-                    f"in the server process {processes}. Commit it or roll it back."
-                )
-            time.sleep(pause := min(pause * 2, IDLE_SECONDS))
+        for _ in looks(self.db.settings.timeout):
+            if self.advance():
+                return
             yield
+        raise Unavailable(
+            f"The scan of {self.table.name} waits for an open transaction that wrote to it, "
+            f"in the server process {', '.join(map(str, self.writers.values()))}. Commit it or roll it back."
+        )

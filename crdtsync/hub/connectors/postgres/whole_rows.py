@@ -35,6 +35,7 @@ from crdtsync.hub.connectors.sql.dialect import (
     Table,
     Unreadable,
 )
+from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.spec import Flow
 
 FETCH_FIRST, FETCH_MAX, FETCH_BYTES = 64, 8192, 2 << 20  # the number of rows doubles while they are small
@@ -234,14 +235,8 @@ class PostgresRows(SqlRows):
             raise Refused(Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=curable)) from None
 
     def run(self, statements: Iterable[str]) -> None:
-        script = ""
-        for statement in statements:
-            script += f"{statement};"
-            if len(script) > SCRIPT_CHARACTERS:
-                self._db.query(script)
-                script = ""
-        if script:
-            self._db.query(script)
+        for script in within_size(statements, len, SCRIPT_CHARACTERS):
+            self._db.query(";".join(script))
 
     # -- SQL
 

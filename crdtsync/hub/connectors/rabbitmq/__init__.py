@@ -66,10 +66,7 @@ class RabbitMQ(Connector):
                 raise ValueError(f"`url` is not valid: {error}") from None
 
     class Options(Table, kw_only=True):
-        format: Annotated[
-            messages.Format,
-            about('Outbound: `"json"`, `"cloudevents"`, or `"debezium"` for changes. See [Messages](../messages.md).'),
-        ] = "json"
+        format: messages.FormatOption = "json"
         exchange: Annotated[str, about("Outbound: the exchange to publish to.", default="the default exchange")] = ""
 
     counts_deliveries = True

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from email.utils import parsedate_to_datetime
 from itertools import chain
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode
 
 from crdtsync.hub.connector import Unavailable
@@ -17,10 +17,10 @@ from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_sec
 from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
 from crdtsync.hub.connectors.shopify.settings import Settings
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.batching import chunks
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 Node = dict[str, Any]
 
 ATTEMPTS = 6  # of a throttled request; the hub's threads share one bucket
@@ -44,10 +44,6 @@ TOKEN_ADVICE = {
 
 class InvalidInput(Unavailable):
     """Shopify refused a request because a variable does not fit its type."""
-
-
-def chunks(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
-    return (items[start : start + size] for start in range(0, len(items), size))
 
 
 class Api:

@@ -10,10 +10,11 @@ from typing import Any
 from crdtsync.hub.connector import Page, Unavailable
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.connectors.shopify import queries
-from crdtsync.hub.connectors.shopify.api import Api, chunks
+from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import variant_from_node
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.batching import chunks
 
 log = logging.getLogger(__name__)
 

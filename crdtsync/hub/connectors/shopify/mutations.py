@@ -8,8 +8,9 @@ from itertools import chain
 from typing import Literal, TypeVar
 
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.connectors.shopify.api import Api, InvalidInput, Node, chunks
+from crdtsync.hub.connectors.shopify.api import Api, InvalidInput, Node
 from crdtsync.hub.connectors.shopify.documents import COST_MAX, cost
+from crdtsync.hub.kit.batching import chunks
 
 CALLS_PER_REQUEST = 25
 CALL_COST = 10

@@ -11,13 +11,14 @@ from typing import Any
 
 from crdtsync.hub.connector import Event, Page
 from crdtsync.hub.connectors.shopify import queries, records
-from crdtsync.hub.connectors.shopify.api import Api, Node, chunks
+from crdtsync.hub.connectors.shopify.api import Api, Node
 from crdtsync.hub.connectors.shopify.installation import Installation
 from crdtsync.hub.connectors.shopify.orders.queries import CHANGED_PARTS
 from crdtsync.hub.connectors.shopify.orders.reader import OrderReader
 from crdtsync.hub.connectors.shopify.queries import CustomerQueries, VariantQueries
 from crdtsync.hub.connectors.shopify.records import VariantShape, number, seconds
 from crdtsync.hub.connectors.shopify.usage import Usage
+from crdtsync.hub.kit.batching import chunks
 
 PAGED_MAX = 20_000  # Shopify stops paging at 25,000 objects, so a longer search starts again from its last result
 SKUS_PER_SEARCH = 50

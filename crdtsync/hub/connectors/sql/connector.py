@@ -7,17 +7,25 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Any
 
-from crdtsync.hub.connector import Connector, Result, Write
+from crdtsync.hub.connector import Connector, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.connectors.sql import table_modes
 from crdtsync.hub.connectors.sql.cascade import Cascade, Reached, acting_keys
 from crdtsync.hub.connectors.sql.dialect import Row, SqlRows, Table, Unreadable
 from crdtsync.hub.connectors.sql.put_back import Content, PutBack
+from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
+
+RECOGNITION_SECONDS = 2.0  # how long a scan or a write waits for the stream to recognise a server
 
 
 class SqlConnector(Connector):
     """A database, whose `whole_rows` serves `look_up`, `cascaded_rows`, `put_back` and `count`."""
+
+    marks_own_writes = True
+    serves_partitions = True
+    scans_cheaply = True
 
     def whole_rows(self) -> SqlRows:
         raise NotImplementedError
@@ -58,6 +66,9 @@ class SqlConnector(Connector):
             ((count,),) = db.read(table, f"SELECT count(*) FROM (SELECT 1 FROM {table.rows} LIMIT {at_most:d}) t")
             return int(count)
 
+    def _is_read(self, flow: Flow) -> bool:
+        return any(other.inbound and other.resource == flow.resource for other in self.flows)
+
     @contextmanager
     def _reading(self, flow: Flow) -> Iterator[tuple[SqlRows, Table]]:
         """A role that may only write has to go on writing, so for its flows the methods are not implemented."""
@@ -71,6 +82,39 @@ class SqlConnector(Connector):
                 yield db, table
         except Unreadable as error:
             raise NotImplementedError(str(error)) from None
+
+
+class SqlServer(SqlConnector):
+    """A database server whose log the hub follows."""
+
+    Options = table_modes.Options
+    has_json_null = True
+
+    @classmethod
+    def renames_in_place(cls, flow: Flow) -> bool:
+        return bool(flow.options.mode != "history")
+
+    def validate(self) -> list[Problem]:
+        return list(table_modes.validate(self.flows))
+
+    def lists_records(self, flow: Flow) -> bool:
+        return bool(flow.options.mode != "outbox")
+
+    def _recognised_offset(self) -> int | None:
+        """The offset in the stream's stored position; None if that may be of another server's log."""
+        raise NotImplementedError
+
+    def _offset_for(self, flow: Flow) -> int | None:
+        """What versions add to places in the log; None if no flow reads the table, whose rows then need none."""
+        if not self._is_read(flow):
+            return None
+        for _ in looks(RECOGNITION_SECONDS):
+            if (offset := self._recognised_offset()) is not None:
+                return offset
+        raise Unavailable(
+            f"The server may have been restored or replaced. The table {flow.resource} waits until the hub has "
+            f"read its log: see that the hub runs, and that no inbound flow of {self.system.name} is paused."
+        )
 
 
 def _own_content(table: Table, keys: list[str], rows: list[Row]) -> list[Any]:

@@ -28,7 +28,7 @@ class Unreadable(Exception):
 
 
 class Refused(Exception):
-    """The database has refused a row that was to be put back."""
+    """The database has refused a row, which has failed the other rows of its batch too."""
 
     def __init__(self, result: Result) -> None:
         super().__init__(result.reason)

@@ -7,7 +7,7 @@ have got in.  Rows that refer to each other in a cycle are inserted without thos
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 from itertools import groupby
 from typing import Any, Literal, NamedTuple
@@ -15,6 +15,7 @@ from typing import Any, Literal, NamedTuple
 from crdtsync.hub.connector import Result
 from crdtsync.hub.connectors.sql.cascade import Cascade
 from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Address, Refused, Row, SqlRows, Table, Unreadable
+from crdtsync.hub.kit.batching import chunks, within_size
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import codec
 
@@ -153,10 +154,8 @@ class PutBack:
         select = f"SELECT {', '.join([db.selections(table, columns), *tests])} FROM {table.rows}"
         keys = list({codec.pack(key := [row[name] for name in shape.key]): key for row in rows}.values())
         present: dict[bytes, list[_Present]] = {}
-        for start in range(0, len(keys), KEYS_AT_ONCE):
-            for row in db.read(
-                table, f"{select} WHERE {db.any_of(table, shape.key, keys[start : start + KEYS_AT_ONCE])}"
-            ):
+        for some in chunks(keys, KEYS_AT_ONCE):
+            for row in db.read(table, f"{select} WHERE {db.any_of(table, shape.key, some)}"):
                 values = dict(zip(columns, row, strict=False))
                 blank = {name for name, test in zip(filled, row[len(columns) :], strict=True) if test is not None}
                 present.setdefault(codec.pack([values[name] for name in shape.key]), []).append(_Present(values, blank))
@@ -196,20 +195,14 @@ class PutBack:
         conditions += [db.has_value(table, name, value) for name, value in others.items() if value is not None]
         return self._update(table, row, names, db.one_row(table, " AND ".join(conditions)))
 
-    def _insertions(self, table: Table, rows: list[Values]) -> Iterator[str]:
+    def _insertions(self, table: Table, rows: list[Values]) -> list[str]:
         db, postponed = self._db, self._postponed.get(table.address, ()) if table.key else ()
         names = [name for name in rows[0] if name not in table.computed] if rows else []
         start = f"INSERT INTO {table.sql} ({', '.join(map(db.quote, names))}) {db.insert_option} VALUES "
-        tuples: list[str] = []
-        size = 0
+        tuples = []
         for row in rows:
             if later := [name for name in names if name in postponed and row[name] is not None]:
                 self._last.append(self._update(table, row, later, self._with_key(table, table.key, row)))
-            text = f"({', '.join(db.literal(table, name, None if name in later else row[name]) for name in names)})"
-            if tuples and size + len(text) > INSERT_CHARACTERS:
-                yield start + ", ".join(tuples)
-                tuples, size = [], 0
-            tuples.append(text)
-            size += len(text)
-        if tuples:
-            yield start + ", ".join(tuples)
+            literals = (db.literal(table, name, None if name in later else row[name]) for name in names)
+            tuples.append(f"({', '.join(literals)})")
+        return [start + ", ".join(some) for some in within_size(tuples, len, INSERT_CHARACTERS)]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.hub.connector import Connector, Result, Write
+from crdtsync.hub.kit.spelling import joined_key
 from crdtsync.hub.spec import Flow
 
 
@@ -25,7 +26,7 @@ class RowOwners:
 
         `is_converted`: the table would store the given key like that.  Otherwise it only compares the two as equal.
         """
-        key = _joined(stored)
+        key = joined_key(stored)
         owner = self._notes.get(self._prefix + key) if self.has_claims else None
         if owner == write.key:
             return True
@@ -48,7 +49,7 @@ class RowOwners:
     def release(self, stored: Sequence[str]) -> None:
         """Call it when a row is deleted."""
         if self.has_claims:
-            self._notes.put(self._prefix + _joined(stored), None)
+            self._notes.put(self._prefix + joined_key(stored), None)
 
     def refusal(self, write: Write) -> Result:
         """For a write that is not allowed.  A deletion has nothing to do, since its key has no row."""
@@ -59,8 +60,3 @@ class RowOwners:
             f"The table {self._flow.resource} takes this key for the same as another key, whose row it is. "
             "Change one of the two keys, or the type or collation of the key's column.",
         )
-
-
-def _joined(parts: Sequence[str]) -> str:
-    """As the hub makes a record's key of its columns."""
-    return parts[0] if len(parts) == 1 else "/".join(part.replace("%", "%25").replace("/", "%2F") for part in parts)

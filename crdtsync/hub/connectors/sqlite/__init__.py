@@ -30,6 +30,7 @@ from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefu
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.sql.connector import SqlConnector
+from crdtsync.hub.connectors.sql.dialect import Refused
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import checks
@@ -44,16 +45,13 @@ from crdtsync.hub.connectors.sqlite.scanning import Scanner
 from crdtsync.hub.connectors.sqlite.settings import Settings
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
-from crdtsync.hub.connectors.sqlite.writer import Refused, Writer, commit
+from crdtsync.hub.connectors.sqlite.writer import Writer, commit
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
 
 class SQLite(SqlConnector):
     Settings = Settings
-    marks_own_writes = True
-    serves_partitions = True
-    scans_cheaply = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
@@ -155,9 +153,6 @@ class SQLite(SqlConnector):
             self._database.joined = None
         if self._stamp != before:
             self._stamps.confirm(self._stamp)
-
-    def _is_read(self, flow: Flow) -> bool:
-        return any(other.resource == flow.resource for other in self._inbound)
 
     @contextmanager
     def _versioned(

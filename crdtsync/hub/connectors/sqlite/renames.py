@@ -6,8 +6,9 @@ import sqlite3
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.sql import KEY_TAKEN
+from crdtsync.hub.connectors.sql.dialect import Refused
 from crdtsync.hub.connectors.sqlite import values
-from crdtsync.hub.connectors.sqlite.writer import Key, Record, Refused, Writer, rejection
+from crdtsync.hub.connectors.sqlite.writer import Key, Record, Writer, rejection
 
 
 class Renamer(Writer):

@@ -7,6 +7,7 @@ from crdtsync.hub.connectors.sql.share_filter import ALL_ROWS, condition_on, int
 from crdtsync.hub.connectors.sqlite.database import Transaction
 from crdtsync.hub.connectors.sqlite.layout import Layout
 from crdtsync.hub.kit.shares import partition_of
+from crdtsync.hub.kit.spelling import joined_key
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store.state import KEY_BYTES_MAX
 
@@ -24,7 +25,7 @@ def share_condition(db: Transaction, flow: Flow, layout: Layout) -> str:
             parts = [value.decode(encoding) for value in values]
         except UnicodeError:
             return None
-        key = parts[0] if len(parts) == 1 else "/".join(each.replace("%", "%25").replace("/", "%2F") for each in parts)
+        key = joined_key(parts)
         is_readable = all(parts) and "\0" not in key and len(key.encode()) <= KEY_BYTES_MAX
         return partition_of(key, share.partitions) if is_readable else None
 

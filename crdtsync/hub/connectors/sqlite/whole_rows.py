@@ -30,6 +30,7 @@ from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.layout import Layout, NoTable, layout_of
 from crdtsync.hub.connectors.sqlite.writer import rejection
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.spec import Flow
 
 FOREIGN_KEYS = """
@@ -104,10 +105,8 @@ class SQLiteRows(SqlRows):
         same = " AND ".join(f"t.{quote(name)} = v.column{number + 2}" for number, name in enumerate(names))
         columns = ", ".join(f"t.{quote(name)}" for name in table.columns)
         places, found = [table.columns.index(name) for name in names], []
-        for start in range(0, len(usable), KEYS_AT_ONCE):
-            keys = ", ".join(
-                f"({at}, {', '.join(map(_text, given[at]))})" for at in usable[start : start + KEYS_AT_ONCE]
-            )
+        for some in chunks(usable, KEYS_AT_ONCE):
+            keys = ", ".join(f"({at}, {', '.join(map(_text, given[at]))})" for at in some)
             select = f"SELECT v.column1, {columns} FROM (VALUES {keys}) v JOIN {table.rows} t ON {same}"
             for index, *row in self.read(table, select):
                 # A write leaves the row of a key alone that only a collation takes for the same.

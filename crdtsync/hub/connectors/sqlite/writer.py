@@ -13,6 +13,7 @@ from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
 from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql.dialect import Refused
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of
@@ -23,14 +24,6 @@ from crdtsync.hub.spec import Flow
 
 Record = dict[str, Any]
 Key = dict[str, Any]  # has the key's columns
-
-
-class Refused(Exception):
-    """A row of a batch has failed the complete transaction."""
-
-    def __init__(self, result: Result) -> None:
-        super().__init__(result.reason)
-        self.result = result
 
 
 def rejection(error: Exception) -> Result:

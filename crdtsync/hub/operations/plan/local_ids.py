@@ -15,9 +15,9 @@ from crdtsync.hub.config.ids import IdColumns, id_columns
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids import matching, origins
-from crdtsync.hub.ids.checks import match_columns, obstacle
+from crdtsync.hub.ids.checks import obstacle
 from crdtsync.hub.ids.keys import Spelling
-from crdtsync.hub.ids.pairs import SET_UP, Keys, Pair, Pairs
+from crdtsync.hub.ids.pairs import Keys, Pair, Pairs
 from crdtsync.hub.ids.tables import Tables
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
@@ -57,11 +57,6 @@ class PlannedTables(Tables):
             if isinstance(pairs, TemporaryPairs):
                 pairs.close()
 
-    def pairs(self, entity: str) -> Pairs | None:
-        if entity in self.local and entity not in self._pairs:
-            self._pairs[entity] = self._planned(self.local[entity])
-        return self._pairs.get(entity)
-
     def logged_pairs(self, entity: str) -> Pairs | None:
         return self.pairs(entity)
 
@@ -75,10 +70,10 @@ class PlannedTables(Tables):
                 found = [row | {column: str(ids[row[column]])} if row and row[column] in ids else None for row in found]
         return found
 
-    def _planned(self, table: IdColumns) -> Pairs | None:
+    def _open(self, table: IdColumns) -> Pairs | None:
         flow, entity = table.flow, table.flow.entity
         origin = origins.origins_of(self._config, self._store, entity)
-        spelling = Spelling(flow.system, origin.first == flow.system)
+        spelling = self._spelling(entity)
         definition = self._connector.catalogue().table(flow.resource)
         if definition is None:
             self._missing.add(entity)
@@ -87,7 +82,7 @@ class PlannedTables(Tables):
             raise Unavailable(reason)
         if not any(column.name == table.id and column.kind == "integer" for column in definition.columns):
             return None
-        if self.pair_table.exists() and self.pair_table.mark(flow.resource, SET_UP) is not None:
+        if self._has_mark(entity):
             return Pairs(self.db, self.pair_table, flow, table.id, spelling)
         is_shared = flow.system in origin.shared
         if spelling.is_plain or not (is_shared or self._config.entities[entity].match):
@@ -111,14 +106,10 @@ class PlannedTables(Tables):
                 if any(each.id and each.is_read and each.flow.entity == entity for each in tables):
                     other = self._tables_of(name)
                     if (theirs := other.pairs(entity)) is not None:
-                        comparison.add_theirs(other.natural_keys(theirs), theirs)
-            comparison.add_ours(self.natural_keys(pairs))
+                        comparison.add_theirs(other._natural_keys(theirs), theirs)
+            comparison.add_ours(self._natural_keys(pairs))
             for page in comparison.pairs():
                 pairs.add(page)
 
-    def natural_keys(self, pairs: Pairs) -> Iterator[matching.NaturalKeys]:
-        if pairs.flow.entity in self._missing:
-            return iter(())
-        columns, references = match_columns(self._config, pairs.flow), self.local[pairs.flow.entity].references
-        parents = [self.pairs(references[name]) if name in references else None for name in columns]
-        return matching.natural_keys(pairs, columns, parents)
+    def _natural_keys(self, pairs: Pairs) -> Iterator[matching.NaturalKeys]:
+        return iter(()) if pairs.flow.entity in self._missing else super()._natural_keys(pairs)

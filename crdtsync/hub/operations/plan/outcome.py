@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Literal
 
 import msgspec
 
 from crdtsync.hub.gate.effects import Action, Effect
 from crdtsync.hub.merge.flow_conflicts import Kind
 from crdtsync.hub.operations.comparison import KeySet
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.spec import Flow, HubConfig
 
-Row = dict[str, Any]
 ACTIONS: tuple[Action, ...] = ("create", "change", "delete")
 
 

@@ -16,12 +16,13 @@ from crdtsync.hub.gate.addresses import note_addresses
 from crdtsync.hub.identity.checks import doubt
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.merge import flow_conflicts
-from crdtsync.hub.operations.plan.outcome import Outcome, Question, Row
+from crdtsync.hub.operations.plan.outcome import Outcome, Question
 from crdtsync.hub.operations.plan.previous import Previous
 from crdtsync.hub.operations.plan.scratch import scratch_copy, states_of
 from crdtsync.hub.operations.plan.sources import Progress, SourceReading, compute_derived, merge_service_edits
 from crdtsync.hub.operations.plan.systems import Systems
 from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayWrites
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.operations.sides import Target, sides_of
 from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.spec import HubConfig

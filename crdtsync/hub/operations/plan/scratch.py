@@ -10,6 +10,7 @@ from typing import Any
 import crdtsync
 from crdtsync.errors import BucketNotHeld
 from crdtsync.hub.core.pages import chunks
+from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.logs import copies
 from crdtsync.hub.spec import HubConfig
@@ -79,15 +80,8 @@ def _rows(store: State) -> Iterator[Any]:
 
 
 def _copy_rows(original: State, copy: State) -> None:
-    batch: dict[str, bytes] = {}
-    size = 0
-    for item in _rows(original):
-        batch[item.key], size = item.value, size + len(item.value)
-        if len(batch) >= BATCH_ROWS or size >= BATCH_BYTES:
-            copy.bucket.set_many(list(batch), list(batch.values()))
-            batch, size = {}, 0
-    if batch:
-        copy.bucket.set_many(list(batch), list(batch.values()))
+    for items in within_size(_rows(original), lambda item: len(item.value), BATCH_BYTES, BATCH_ROWS):
+        copy.bucket.set_many([item.key for item in items], [item.value for item in items])
 
 
 def _copy_maps(original: State, copy: State, entity: str, ledgers: set[str]) -> None:

@@ -5,7 +5,6 @@ from contextlib import closing
 import pytest
 
 from crdtsync.hub import Unavailable
-from crdtsync.hub.connectors import mysql
 from crdtsync.hub.connectors.mysql import gtids, lineage
 from tests.hub.connectors.mysql.support import ITEMS, flow, put, scan
 from tests.hub.contract import SECONDS
@@ -19,7 +18,7 @@ FLOW = flow("items")
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch):
     monkeypatch.setattr(lineage, "COMMIT_SECONDS", 0.05)
-    monkeypatch.setattr(mysql, "RECOGNITION_SECONDS", 0.05)
+    monkeypatch.setattr("crdtsync.hub.connectors.sql.connector.RECOGNITION_SECONDS", 0.05)
 
 
 def insert(site, *ids):

@@ -11,7 +11,6 @@ from tests.hub.servers.postgres import PostgresServer, execute
 
 pytest.importorskip("psycopg2")
 
-from crdtsync.hub.connectors import postgres
 from crdtsync.hub.connectors.postgres import replication
 
 NOISE = "CREATE TABLE IF NOT EXISTS noise (t text); INSERT INTO noise SELECT md5(n::text) FROM generate_series(1, {}) n"
@@ -19,7 +18,7 @@ NOISE = "CREATE TABLE IF NOT EXISTS noise (t text); INSERT INTO noise SELECT md5
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
-    monkeypatch.setattr(postgres, "RECOGNITION_SECONDS", 0)
+    monkeypatch.setattr("crdtsync.hub.connectors.sql.connector.RECOGNITION_SECONDS", 0)
     monkeypatch.setattr(replication, "CONFIRM_SECONDS", 0)
     monkeypatch.setattr(replication, "IDLE_SECONDS", 0.02)
 

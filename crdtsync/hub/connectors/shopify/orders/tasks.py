@@ -7,10 +7,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from crdtsync.hub.connectors.shopify.api import Api, Node, chunks
+from crdtsync.hub.connectors.shopify.api import Api, Node
 from crdtsync.hub.connectors.shopify.documents import Lookup
 from crdtsync.hub.connectors.shopify.mutations import CALLS_PER_REQUEST, Task
 from crdtsync.hub.connectors.shopify.records import gid, is_id, text
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.spec import Flow
 
 NAMESPACE = "crdtsync"  # of the metafields in which an order keeps what the hub has done to it

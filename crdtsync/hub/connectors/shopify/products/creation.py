@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from crdtsync.hub.connectors.shopify.api import Api, Node, chunks
+from crdtsync.hub.connectors.shopify.api import Api, Node
 from crdtsync.hub.connectors.shopify.mutations import Call, Mutation
 from crdtsync.hub.connectors.shopify.products.items import Item, checked, flat, is_stock, product_input, variant_input
 from crdtsync.hub.connectors.shopify.products.stock import StockWriter
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import gid, variant_from_node
+from crdtsync.hub.kit.batching import chunks
 
 HANDLES_PER_REQUEST = 25
 

@@ -8,12 +8,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.shopify.api import Node, chunks
+from crdtsync.hub.connectors.shopify.api import Node
 from crdtsync.hub.connectors.shopify.mutations import INPUTS_MAX
 from crdtsync.hub.connectors.shopify.products.items import LEVEL, Item, is_stock
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import gid
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.batching import chunks
 
 SET_STOCK = """mutation($input: InventorySetQuantitiesInput!, $key: String!) {
     inventorySetQuantities(input: $input) @idempotent(key: $key) { userErrors { code field message } } }"""

@@ -12,7 +12,6 @@ from dataclasses import replace
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.shopify import queries
-from crdtsync.hub.connectors.shopify.api import chunks
 from crdtsync.hub.connectors.shopify.mutations import INPUTS_MAX, Call, Mutation
 from crdtsync.hub.connectors.shopify.products.creation import create
 from crdtsync.hub.connectors.shopify.products.items import Item, by_product, product_input, variant_input
@@ -20,6 +19,7 @@ from crdtsync.hub.connectors.shopify.products.metafields import MetafieldWriter
 from crdtsync.hub.connectors.shopify.products.stock import StockWriter
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import PRODUCT_FIELDS, VARIANT_FIELDS
+from crdtsync.hub.kit.batching import chunks
 
 RENAMED_MAX = 10_000
 UPDATE_PRODUCT = Mutation("productUpdate", {"product": "ProductUpdateInput"}, f"product {{ {queries.PRODUCT} }}")

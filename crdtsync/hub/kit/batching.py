@@ -1,0 +1,32 @@
+"""Splits items into batches that are bounded in number or in size."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def chunks(items: Iterable[T], size: int = 200) -> Iterator[list[T]]:
+    remaining = iter(items)
+    while some := list(islice(remaining, size)):
+        yield some
+
+
+def within_size(
+    items: Iterable[T], size_of: Callable[[T], int], size_max: int, count_max: int = 0
+) -> Iterator[list[T]]:
+    """In order, as many in each batch as fit.  An item that is too large is alone.  A `count_max` of 0 is no limit."""
+    batch: list[T] = []
+    total = 0
+    for item in items:
+        size = size_of(item)
+        if batch and (total + size > size_max or len(batch) == count_max):
+            yield batch
+            batch, total = [], 0
+        batch.append(item)
+        total += size
+    if batch:
+        yield batch
