@@ -73,11 +73,16 @@ MOVED = {
 
 
 class MovedModules:
-    """A finder and loader for `sys.meta_path`."""
+    """A finder and loader, which `crdtsync/__init__.py` asks for the modules that Python does not find."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         package, _, inner = name.partition(".")
-        return ModuleSpec(name, self) if package == "crdtsync" and inner in MOVED else None  # type: ignore[arg-type]
+        if package != "crdtsync":
+            return None
+        if inner in MOVED:
+            return ModuleSpec(name, self)  # type: ignore[arg-type]
+        was_a_package = any(old.startswith(inner + ".") for old in MOVED)
+        return ModuleSpec(name, None, is_package=True) if was_a_package else None
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
@@ -85,6 +90,3 @@ class MovedModules:
     def exec_module(self, module: ModuleType) -> None:
         """The import system returns what `sys.modules` has afterwards."""
         sys.modules[module.__name__] = import_module("crdtsync." + MOVED[module.__name__.partition(".")[2]])
-
-
-sys.meta_path.append(MovedModules())
