@@ -51,7 +51,7 @@ class Scenario(ABC):
         """`nodes` are the names of the one to three nodes, for the systems' `nodes` in the hub file."""
 
     def __init__(self, world: World, plan: Plan) -> None:
-        """A subclass builds and fills its systems here.  No hub runs yet."""
+        """A subclass puts its systems into `world.network` here, and fills them.  No hub runs yet."""
         self.world, self.plan = world, plan
 
     @abstractmethod
@@ -75,4 +75,4 @@ class Scenario(ABC):
         """Judge the whole run once no differences are left.  Raises Violation, as `perform` may too."""
 
     def close(self) -> None:  # noqa: B027
-        """Remove its systems from any registry.  It is also called after a failure."""
+        """Release what it holds.  It is also called after a failure."""

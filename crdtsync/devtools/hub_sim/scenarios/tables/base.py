@@ -1,0 +1,221 @@
+"""What the scenarios with tables share: their systems, the faults of those, and the comparison."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from random import Random
+from typing import Any
+
+import msgspec
+
+from crdtsync.devtools.hub_sim.plan import Action, Plan
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario
+from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
+from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
+from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, SOURCE, Layout
+from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Oracle
+from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
+from crdtsync.devtools.hub_sim.world import World
+from crdtsync.hub.operations import status, views
+
+CONNECTION_FAULTS = ("lost response", "failed commit", "outage")
+LOG_FAULTS = ("lost log", "database failover", "database restore")
+LOCK_SECONDS = 0.005  # after which an application tries again to write to a database that the hub has locked
+
+
+def draw_settings(random: Random) -> dict[str, Any]:
+    """The keys of a `Layout` that every scenario leaves to chance."""
+    return {
+        "all_columns": random.random() < 0.5,
+        "verify_every": random.choice([0, 0, 4]),
+        "batch_size": random.choice([2, 500, 500]),
+        "page_rows": random.choice([3, 100, 100]),
+    }
+
+
+def draw_faults(random: Random, writes: Sequence[Action], choices: Sequence[tuple[str, str]], count: int) -> list[Action]:
+    """`choices` are pairs of a kind and a system.  Each fault comes just before or after a write."""
+    faults = []
+    for _ in range(count):
+        kind, system = random.choice(choices)
+        arguments = {"system": system, "seconds": random.choice([0.1, 0.5, 2]), "lost": random.choice([0, 0, 1, 3])}
+        faults.append(Action(random.choice(writes[5:-10]).at + random.uniform(-0.01, 0.05), kind, arguments, True))
+    return faults
+
+
+def draw_connection_faults(random: Random, writes: Sequence[Action], layout: Layout) -> list[Action]:
+    systems = [*layout.directions, *[CACHE] * layout.has_cache, *[FEED] * layout.has_feed]
+    choices = [(kind, system) for kind in CONNECTION_FAULTS for system in systems]
+    return draw_faults(random, writes, choices, random.randint(2, 5))
+
+
+def draft_of(layout: Layout, nodes: list[str], actions: list[Action], node_faults: tuple[str, ...] = NODE_FAULTS) -> Draft:
+    return Draft(layout.hub_file(nodes), msgspec.to_builtins(layout), actions, node_faults)
+
+
+class Tables(Scenario):
+    patience = 90
+
+    def __init__(self, world: World, plan: Plan) -> None:
+        super().__init__(world, plan)
+        layout = self.layout = msgspec.convert(plan.setup, Layout)
+        self.databases = {name: Database(world.network, layout.ddl(name)) for name in layout.directions}
+        self.cache, self.feed = Cache(world.network), Queue(world.network)
+        self.servers = {**self.databases, CACHE: self.cache, FEED: self.feed}
+        self.unfinished = 0  # actions that wait for a lock, and faults that have yet to end
+        for name, server in self.servers.items():
+            world.network[name], server.page_rows = server, layout.page_rows
+        for name in [SOURCE, *(layout.systems("both")[1:] if layout.is_prefilled else ())]:
+            self.fill(name)
+
+    def fill(self, system: str) -> None:
+        with self.databases[system].transaction() as transaction:
+            for number in range(1, self.layout.rows + 1):
+                arguments = {"table": "", "value": f"first{number}"}
+                Write(self.layout, transaction, arguments | self.first_key(system, number)).insert_family()
+
+    def first_key(self, system: str, number: int) -> dict[str, Any]:
+        """With local ids, each database has other ones for the same rows."""
+        return {"id": number + (3 * list(self.databases).index(system) if self.layout.local_ids else 0)}
+
+    # -- actions
+
+    def perform(self, action: Action) -> None:
+        database = self.databases.get(action.arguments.get("system", ""))
+        if database is not None and database.is_locked:
+            return self.afterwards(LOCK_SECONDS, action)
+        details = " ".join(f"{name}={value}" for name, value in action.arguments.items())
+        self.world.trace(f"{'FAULT ' if action.is_fault else ''}{action.kind}: {details}")
+        self.world.count(f"{'fault' if action.is_fault else 'action'}: {action.kind}")
+        try:
+            self.carry_out(action.kind, action.arguments)
+        except Refused as error:
+            self.world.trace(f"refused: {error}")
+        return None
+
+    def afterwards(self, seconds: float, action: Action) -> None:
+        self.unfinished += 1
+        self.world.later(seconds, partial(self._finish, action))
+
+    def _finish(self, action: Action) -> None:
+        self.unfinished -= 1
+        self.perform(action)
+
+    def carry_out(self, kind: str, arguments: Mapping[str, Any]) -> None:
+        """A subclass adds its own kinds."""
+        system = arguments["system"]
+        if kind == "lost response":
+            self.servers[system].lose_next_response()
+        elif kind == "failed commit":
+            self.servers[system].fail_next_commit()
+        elif kind == "outage":
+            self.servers[system].go_down()
+            self.world.later(arguments["seconds"], self.servers[system].come_up)
+        elif kind == "flush":
+            self.cache.flush()
+        elif kind == "lost log":
+            self.databases[system].lose_log()
+        elif kind == "database failover":
+            self.databases[system].fail_over(arguments["lost"])
+        elif kind == "database restore":
+            self._restore_later(self.databases[system], arguments["seconds"])
+        else:
+            with self.databases[system].transaction() as transaction:
+                Write(self.layout, transaction, arguments).perform(kind)
+
+    def _restore_later(self, database: Database, seconds: float) -> None:
+        backup = database.back_up()
+
+        def restore() -> None:
+            if database.is_locked:
+                return self.world.later(LOCK_SECONDS, restore)
+            self.world.trace("the database goes back to its backup")
+            self.unfinished -= 1
+            return database.restore(backup)
+
+        self.unfinished += 1
+        self.world.later(seconds, restore)
+
+    def heal(self) -> None:
+        self.world.wait(lambda: not self.unfinished, self.patience)
+        for server in self.servers.values():
+            server.clear_faults()
+
+    def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
+        """The operator knows what has really happened."""
+        if not conflict["flow"]:
+            return self._later_side(conflict)
+        system = conflict["flow"].partition(".")[0]
+        if conflict["kind"] == "restore":
+            return {"side": "hub" if self.layout.directions[system] == "both" else system}
+        sides = {"deletions": system, "removals": "hub", "existing": "hub", "gap": "hub"}
+        return {"side": sides[conflict["kind"]]} if conflict["kind"] in sides else None
+
+    def _later_side(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
+        """For two edits of a field that a restored hub cannot order."""
+        times = {
+            side["system"]: change.time
+            for side in conflict["sides"]
+            if side["system"] in self.databases
+            for change in self.databases[side["system"]].journal
+            if change.by == "application" and change.after and change.after.get(conflict["field"]) == side["value"]
+            if not change.before or change.before[conflict["field"]] != side["value"]
+        }
+        return {"side": max(times, key=times.__getitem__)} if times else None
+
+    # -- checks
+
+    def differences(self) -> list[str]:
+        """Once the systems agree, the hub also has to say that all is well."""
+        return list(self._unequal()) or self._complaints()
+
+    def _unequal(self) -> Iterator[str]:
+        wanted = self._mapped_rows(SOURCE)
+        for system in list(self.databases)[1:]:
+            yield from _compare(system, self._mapped_rows(system), wanted)
+        for table in self.layout.tables if not self.layout.local_ids else ():
+            rows = {str(row["id"]): self._fields(table, row) for row in self.databases[SOURCE].rows(table)}
+            copies = {CACHE: self.cache.records(table)} if self.layout.has_cache else {}
+            copies |= {FEED: last_messages(self.feed, table)} if self.layout.has_feed else {}
+            for system, records in copies.items():
+                yield from _compare(system, {key: self._fields(table, row) for key, row in records.items()}, rows)
+
+    def _fields(self, table: str, row: Row) -> list[str]:
+        return [str(row.get(column)) for column in self.layout.columns(table)]
+
+    def is_foreign(self, tag: str) -> bool:
+        """Whether a row is a copy's own, which the hub has to leave alone."""
+        return False
+
+    def _mapped_rows(self, system: str) -> dict[str, Any]:
+        key = [] if self.layout.local_ids else ["id"]
+        return {
+            tag: [[row[column] for column in (*key, *self.layout.columns(row["table"]))] for row in rows]
+            for tag, rows in present_rows(self.databases[system], self.layout.tables).items()
+            if not self.is_foreign(tag)
+        }
+
+    def _complaints(self) -> list[str]:
+        if (state := self.world.state()) is None:
+            return ["no hub answers"]
+        letters = [f"a dead letter of {each['flow']} remains: {each['reason']}" for each in views.dead_letters(state)]
+        return letters or [f"the status says: {problem}" for problem in status.status(state)["problems"]]
+
+    def check(self) -> None:
+        oracle = Oracle(self.layout, self.databases, self.world.count)
+        for tag in list(oracle.steps):
+            if self.is_ordinary(tag):
+                oracle.check_row(tag)
+                oracle.check_notes(tag)
+
+    def is_ordinary(self, tag: str) -> bool:
+        """A subclass has checks of its own for the other rows."""
+        return not self.is_foreign(tag)
+
+
+def _compare(system: str, found: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[str]:
+    for name in {**wanted, **found}:
+        if found.get(name) != wanted.get(name):
+            yield f"{name} is {found.get(name)} in {system}, and {wanted.get(name)} in {SOURCE}"

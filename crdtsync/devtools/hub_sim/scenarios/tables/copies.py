@@ -1,0 +1,93 @@
+"""The promises of one-way targets about the way to their final state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import groupby
+from typing import Any, NamedTuple
+
+from crdtsync.devtools.hub_sim.scenario import Violation
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import EDITED, Layout
+from crdtsync.devtools.hub_sim.systems import Database, Queue
+
+Contents = frozenset[tuple[Any, ...]]
+
+
+class Commit(NamedTuple):
+    time: float
+    by: str
+    contents: Contents  # of all tables, afterwards
+
+
+def _commits(database: Database, layout: Layout) -> Iterator[Commit]:
+    rows: set[tuple[Any, ...]] = set()
+    for _, group in groupby(database.journal, key=lambda change: change.transaction):
+        for change in group:
+            columns = ["id", *layout.columns(change.table)]
+            if change.before is not None:
+                rows.discard(tuple(change.before[name] for name in columns))
+            if change.after is not None:
+                rows.add(tuple(change.after[name] for name in columns))
+        yield Commit(change.time, change.by, frozenset(rows))
+
+
+def check_whole_transactions(
+    source: Database, copy: Database, layout: Layout, upsets: list[float], count: Callable[[str], None]
+) -> None:
+    """Each commit in the copy has to be a state that the source had.  Raises Violation.
+
+    That holds from the moment at which the copy has caught up, after the start and after each of the `upsets`: the
+    times at which the source lost its log, or somebody changed the copy.
+    """
+    states = list(_commits(source, layout))
+    had = {state.contents for state in states}
+    caught_up = None
+    for commit in _commits(copy, layout):
+        if caught_up is not None and any(caught_up <= upset <= commit.time for upset in upsets):
+            caught_up = None
+        if caught_up is not None and commit.by == "hub":
+            if commit.contents not in had:
+                nearest = min(had, key=lambda contents: len(contents ^ commit.contents))
+                rows = sorted(map(str, nearest ^ commit.contents))[:4]
+                raise Violation(f"half a transaction: the copy had a mixed state at {commit.time % 1000:.4f}: {rows}")
+            count("commit checked for whole transactions")
+        earlier = [state for state in states if state.time <= commit.time]
+        if earlier and earlier[-1].contents == commit.contents:
+            caught_up = commit.time
+
+
+def last_messages(feed: Queue, table: str) -> dict[str, dict[str, Any]]:
+    """By key, the records that a consumer has who drops the repeats."""
+    records, seen = {}, set()
+    for message in feed.messages:
+        if message.resource == table and (write := message.write).id not in seen:
+            seen.add(write.id)
+            records[write.key] = None if write.deleted else write.data
+    return {key: data for key, data in records.items() if data is not None}
+
+
+def check_every_change(source: Database, feed: Queue, count: Callable[[str], None]) -> None:
+    """A flow of changes has each committed value of an edited column once, and in order.  Raises Violation."""
+    committed: dict[tuple[str, str], list[Any]] = {}
+    first_logged: dict[tuple[str, str], int] = {}  # the backfill has only the last of the values before this one
+    for transaction, group in groupby(source.journal, key=lambda change: change.transaction):
+        for tag, row in {change.after["tag"]: change.after for change in group if change.after}.items():
+            for column in EDITED:
+                _append_if_new(committed.setdefault((tag, column), []), row[column])
+                if transaction in source.missed:
+                    first_logged[tag, column] = len(committed[tag, column]) - 1
+    sent: dict[tuple[str, str], list[Any]] = {}
+    for write in {message.write.id: message.write for message in feed.messages}.values():
+        for column in EDITED if not write.deleted else ():
+            _append_if_new(sent.setdefault((write.data["tag"], column), []), write.data[column])
+    for field, values in sent.items():
+        wanted = committed[field]
+        received = [value for value in values if value in wanted]
+        if received != wanted[len(wanted) - len(received) :]:
+            raise Violation(f"changes: the feed has {values} for {field}, whose values were {wanted}")
+        count("field checked for every change")
+
+
+def _append_if_new(values: list[Any], value: Any) -> None:
+    if values[-1:] != [value]:
+        values.append(value)

@@ -1,0 +1,81 @@
+"""What has happened to each row, according to the databases' journals.  Rows go by their tags."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import PARENTS, REFERENCE
+from crdtsync.devtools.hub_sim.systems import Change, Database
+
+Row = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Step:
+    """One change of one row in one database.  A reference holds the parent's tag."""
+
+    system: str
+    tag: str
+    before: Row | None
+    after: Row | None
+    change: Change
+    is_undone: bool  # a restore or a failover has taken it back
+    missed_at: float | None  # when the database lost this part of its log, if the hub had not confirmed it by then
+
+    @property
+    def time(self) -> float:
+        return self.change.time
+
+    @property
+    def by(self) -> str:
+        return self.change.by
+
+    def alters(self, column: str) -> bool:
+        return self.after is not None and (self.before is None or self.before.get(column) != self.after.get(column))
+
+    def __str__(self) -> str:
+        return f"{self.system} at {self.time % 1000:.4f}"
+
+
+def steps_by_tag(databases: Mapping[str, Database]) -> dict[str, list[Step]]:
+    """In the order of their times."""
+    steps = [step for name, database in databases.items() for step in _steps(name, database)]
+    by_tag = defaultdict(list)
+    for step in sorted(steps, key=lambda step: step.time):
+        by_tag[step.tag].append(step)
+    return by_tag
+
+
+def _steps(system: str, database: Database) -> Iterator[Step]:
+    tags: dict[tuple[str, int], str] = {}  # of the last row that has had a key
+
+    def with_parent_tag(table: str, row: Row | None) -> Row | None:
+        if row is None or table not in PARENTS:
+            return row
+        return row | {REFERENCE: tags.get((PARENTS[table], row[REFERENCE]))}
+
+    for change in database.journal:
+        if change.after is not None:
+            tags[change.table, change.after["id"]] = change.after["tag"]
+        before, after = with_parent_tag(change.table, change.before), with_parent_tag(change.table, change.after)
+        fate = change, change.transaction in database.undone, database.missed.get(change.transaction)
+        if before is not None and after is not None and before["tag"] != after["tag"]:  # another row has replaced it
+            yield Step(system, before["tag"], before, None, *fate)
+            before = None
+        if (row := after or before) is not None:
+            yield Step(system, row["tag"], before, after, *fate)
+
+
+def present_rows(database: Database, tables: list[str]) -> dict[str, list[Row]]:
+    """By tag, with their `table`.  A reference holds the parent's tag."""
+    rows: dict[str, list[Row]] = defaultdict(list)
+    tags: dict[tuple[str, int], str] = {}
+    for table in tables:
+        for row in database.rows(table):
+            tags[table, row["id"]] = row["tag"]
+            reference = {REFERENCE: tags.get((PARENTS[table], row[REFERENCE]))} if table in PARENTS else {}
+            rows[row["tag"]].append(row | reference | {"table": table})
+    return dict(rows)

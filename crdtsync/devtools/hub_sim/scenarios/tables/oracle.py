@@ -1,0 +1,141 @@
+"""Judges a run by what the applications did.  Each excuse names the documented limit that it stands for."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from crdtsync.devtools.hub_sim.scenario import Violation
+from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, Step, present_rows, steps_by_tag
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import NOTE, REFERENCE, SOURCE, Layout
+from crdtsync.devtools.hub_sim.systems import Database
+
+
+class Oracle:
+    """For the end of a run, when all systems agree."""
+
+    def __init__(self, layout: Layout, databases: Mapping[str, Database], count: Callable[[str], None]) -> None:
+        self._layout, self._count = layout, count
+        self._sources = layout.systems("in", "both")
+        self.steps = steps_by_tag(databases)
+        self.rows = {name: present_rows(database, layout.tables) for name, database in databases.items()}
+
+    def writes(self, tag: str) -> list[Step]:
+        """The applications' writes that the hub has to pass on."""
+        return [step for step in self.steps[tag] if step.by == "application" and step.system in self._sources]
+
+    def check_row(self, tag: str) -> None:
+        """Raises Violation."""
+        self._check_not_doubled(tag)
+        self._check_deletions(tag)
+        self._check_existence(tag)
+        if rows := self.rows[SOURCE].get(tag):
+            for column in self._layout.columns(rows[0]["table"]):
+                self._check_value(tag, column, rows[0][column])
+
+    # -- rows
+
+    def _check_not_doubled(self, tag: str) -> None:
+        """Not even for a moment."""
+        copies = dict.fromkeys(self.rows, 0)
+        steps = self.steps[tag]
+        for step, following in zip(steps, [*steps[1:], None], strict=True):
+            copies[step.system] += (step.after is not None) - (step.before is not None)
+            is_committed = following is None or following.change.transaction != step.change.transaction
+            if is_committed and copies[step.system] > 1 and not self._was_key_change_missed(tag):
+                raise Violation(f"doubled: {tag} exists twice in {step}")
+
+    def _was_key_change_missed(self, tag: str) -> bool:
+        """Verification: "A change of key that was missed looks like a deletion and a creation"."""
+        return any(step.missed_at and step.before and step.alters("id") for step in self.writes(tag))
+
+    def _causes_of_removal(self, tag: str) -> Iterator[Step]:
+        """Also for a parent: "ON DELETE CASCADE also removes a row that another database has added meanwhile"."""
+        for step in self.steps[tag]:
+            is_deletion = step.after is None and step.change.cause != "truncate"
+            if is_deletion and step.system in self._sources and step.by != "hub":
+                yield step
+        parents = {step.after.get(REFERENCE) for step in self.writes(tag) if step.after}
+        for parent in sorted(filter(None, parents)):
+            yield from self._causes_of_removal(parent)
+
+    def _check_deletions(self, tag: str) -> None:
+        for step in self.steps[tag]:
+            if step.by == "hub" and step.after is None and not self._was_key_change_missed(tag):
+                if not any(cause.time <= step.time for cause in self._causes_of_removal(tag)):
+                    raise Violation(f"destroyed: the hub has removed {tag} from {step}, which nobody had deleted")
+                self._count("row deleted by the hub")
+
+    def _check_existence(self, tag: str) -> None:
+        deletions = [step for step in self.writes(tag) if step.after is None and step.change.cause != "truncate"]
+        if tag not in self.rows[SOURCE]:
+            if not any(self._causes_of_removal(tag)):
+                raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
+        elif lasting := [step for step in deletions if not step.is_undone]:
+            raise Violation(f"returned: {tag} exists, although it was deleted in {lasting[0]}")
+
+    # -- values
+
+    def _check_value(self, tag: str, column: str, value: Any) -> None:
+        edits = list(self._edits(tag, column))
+        if len({edit.system for edit in edits}) > 1:
+            self._count("field edited in several systems")
+        if value == _value_of(edits[-1], column):
+            return
+        if not any(value == _value_of(edit, column) for edit in self._possible_winners(tag, column, edits)):
+            last = f"{_value_of(edits[-1], column)!r} in {edits[-1]}"
+            raise Violation(f"lost edit: {column} of {tag} is {value!r}, but its last edit was {last}")
+        self._count("excused: another edit won after a gap")
+
+    def _edits(self, tag: str, column: str) -> Iterator[Step]:
+        """Restores: "A new write to a reverted row brings all its columns, the reverted ones too"."""
+        reverted: set[str] = set()
+        for step in self.steps[tag]:
+            if step.by == "accident" and step.alters(column):
+                reverted.add(step.system)
+            elif step.by == "hub" and step.alters(column):
+                reverted.discard(step.system)
+            elif step.by == "application" and step.system in self._sources and step.after is not None:
+                if step.alters(column) or step.system in reverted:
+                    yield step
+                reverted.discard(step.system)
+
+    def _possible_winners(self, tag: str, column: str, edits: list[Step]) -> Iterator[Step]:
+        """An edit that only verification finds "counts as made then, so it can win against a later edit" elsewhere."""
+        for number, edit in enumerate(edits):
+            later = [each for each in edits[number + 1 :] if not self._may_be_gone(tag, column, each)]
+            if not later or (edit.missed_at and all(each.system != edit.system for each in later)):
+                yield edit
+
+    def _may_be_gone(self, tag: str, column: str, edit: Step) -> bool:
+        """Whether a fault may have removed every trace of an edit."""
+        following = [step for step in self.steps[tag] if step.time > edit.time and step.alters(column)]
+        if edit.is_undone:
+            has_spread = any(step.system != edit.system and _is_same(step, edit, column) for step in following)
+            return not has_spread or self._layout.directions[edit.system] == "in"  # then the operator follows it
+        # "The hub writes the one value over the other, and the log of that database is lost before the hub has read it."
+        overwrites = (step for step in following if step.system == edit.system and step.by == "hub")
+        return any(step.time < (edit.missed_at or 0) for step in overwrites)
+
+    # -- the columns that only a copy has
+
+    def check_notes(self, tag: str) -> None:
+        """A note stays with its row, which therefore must never be replaced or mixed up with another."""
+        for system, rows in self.rows.items():
+            steps = [step for step in self.steps[tag] if step.system == system and step.by != "hub"]
+            if tag not in rows or not self._layout.has_notes(system) or self._was_key_change_missed(tag):
+                continue
+            if any(step.after is None for step in steps) or any(self._causes_of_removal(tag)):
+                continue  # the row had gone, and has been created again
+            notes = [step.after[NOTE] for step in steps if step.after and step.alters(NOTE)]
+            if notes and rows[tag][0][NOTE] != notes[-1]:
+                raise Violation(f"lost note: {tag} in {system} has {rows[tag][0][NOTE]!r} in place of {notes[-1]!r}")
+
+
+def _value_of(step: Step, column: str) -> Any:
+    row: Row = step.after or {}
+    return row.get(column)
+
+
+def _is_same(one: Step, other: Step, column: str) -> bool:
+    return bool(_value_of(one, column) == _value_of(other, column))

@@ -1,0 +1,54 @@
+"""Applications in two or three databases write the same related tables."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import ClassVar
+
+from crdtsync.devtools.hub_sim.plan import WRITES_MIN, Action
+from crdtsync.devtools.hub_sim.scenario import Draft
+from crdtsync.devtools.hub_sim.scenarios.tables import base
+from crdtsync.devtools.hub_sim.scenarios.tables.application import draw_write, times
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import RELATED, SOURCE, Layout
+
+BRANCH = "branch"
+KINDS = ["insert", "insert family", "edit", "edit", "edit", "edit", "edit many", "move", "delete", "note"]
+
+
+def draw_writes(random: Random, layout: Layout, first: float = 0.2) -> list[Action]:
+    writes = []
+    for number, at in enumerate(times(random, WRITES_MIN, first)):
+        kind, system = random.choice(KINDS), random.choice(layout.systems("both"))
+        kind = "edit" if kind == "note" and not layout.has_notes(system) else kind
+        writes.append(draw_write(random, at, number, kind, system, layout))
+    return writes
+
+
+class SharedKeys(base.Tables):
+    """Each database has a range of keys."""
+
+    name = "shared-keys"
+    local_ids: ClassVar[bool] = False
+
+    @classmethod
+    def draw(cls, random: Random, nodes: list[str]) -> Draft:
+        third = random.choice([{}, {}, {"till": "both"}, {"warehouse": "out"}])
+        layout = Layout(
+            tables=RELATED[: random.choice([2, 3])],
+            directions={SOURCE: "both", BRANCH: "both", **third},
+            rows=5,
+            local_ids=cls.local_ids,
+            is_prefilled=random.random() < 0.25,
+            **base.draw_settings(random),
+        )
+        writes = draw_writes(random, layout, first=3 if layout.is_prefilled else 0.2)
+        choices = [(kind, system) for kind in base.LOG_FAULTS for system in layout.systems("both")]
+        faults = base.draw_faults(random, writes, choices, random.choice([0, 1]))
+        return base.draft_of(layout, nodes, writes + faults + base.draw_connection_faults(random, writes, layout))
+
+
+class LocalIds(SharedKeys):
+    """Each database numbers its own rows."""
+
+    name = "local-ids"
+    local_ids = True

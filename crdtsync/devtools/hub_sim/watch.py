@@ -1,0 +1,82 @@
+"""Watches the hubs from within: their log, their locks, and the exceptions that their workers survive."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from types import SimpleNamespace
+from unittest import mock
+
+from crdtsync.devtools.hub_sim.scenario import Violation
+from crdtsync.devtools.hub_sim.world import World
+from crdtsync.errors import CrdtsyncError
+from crdtsync.hub.connector import TransactionRefused, Unavailable
+from crdtsync.hub.tasks.steps import Task
+from crdtsync.hub.tasks.worker import Worker
+
+EXPECTED = (Unavailable, TransactionRefused, CrdtsyncError)
+
+
+class _Lock:
+    """Stands in for `threading.Lock`, and tells the world who holds it."""
+
+    def __init__(self, world: World) -> None:
+        self._world, self._is_held = world, False
+        self._holder: Task | None = None
+
+    def acquire(self) -> None:
+        if self._is_held:
+            self._world.fail(error := Violation("lock: a step waits for a lock that nothing will release"))
+            raise error
+        self._is_held, self._holder = True, next(reversed(self._world.time.running), None)
+        if self._holder is not None:
+            self._world.lock_holders.append(self._holder)
+
+    def release(self) -> None:
+        self._is_held = False
+        if self._holder is not None:
+            self._world.lock_holders.remove(self._holder)
+
+    def __enter__(self) -> None:
+        self.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+
+class _Trace(logging.Handler):
+    def __init__(self, world: World) -> None:
+        super().__init__()
+        self._world = world
+
+    def emit(self, record: logging.LogRecord) -> None:
+        task = next(reversed(self._world.time.running), None)
+        machine = task and self._world.machine_with(task.clock)
+        self._world.trace(f"hub {machine.name if machine else ''}: {record.getMessage()}")
+
+
+@contextmanager
+def watching(world: World) -> Iterator[None]:
+    """Within it, the hubs log to the trace, and the run fails if a worker meets an exception that is a bug."""
+    failed = Worker.failed
+
+    def judge_failure(worker: Worker, error: Exception) -> float:
+        if not isinstance(error, EXPECTED):
+            world.fail(error)
+        return failed(worker, error)
+
+    log = logging.getLogger("crdtsync.hub")
+    watched_threading = SimpleNamespace(**vars(threading) | {"Lock": partial(_Lock, world)})
+    with ExitStack() as stack:
+        stack.enter_context(mock.patch.object(Worker, "failed", judge_failure))
+        stack.enter_context(mock.patch.multiple(log, handlers=[_Trace(world)], propagate=False))
+        stack.callback(log.setLevel, log.level)
+        log.setLevel(logging.INFO)
+        for name, module in list(sys.modules.items()):
+            if name.startswith("crdtsync.hub.") and vars(module).get("threading") is threading:
+                stack.enter_context(mock.patch.object(module, "threading", watched_threading))
+        yield
