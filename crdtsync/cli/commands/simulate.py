@@ -19,7 +19,15 @@ def command(arguments: tuple[str, ...]) -> int:
     0, 5, 20 and 50% message loss, as JSON and (with the `study` extra) as plots. `--with edges` adds edge nodes to a
     run, and likewise `retirement` and `placement`. `--fleet` runs 3 servers with up to 250 edge nodes and reports their
     traffic. See `--help` for all options.
+
+    `--hub` simulates the hub instead, with databases, a cache and a shop in memory. It takes `--seed`, `--seeds`,
+    `--jobs`, `--trace` and `--shrink` too. `--scenario NAME` selects a scenario, and `--plant BUG` puts a known bug
+    into the hub. See `--hub --help`.
     """
+    if "--hub" in arguments:
+        from crdtsync.devtools.hub_sim import command as hub_command
+
+        return hub_command.main(list(arguments), "crdtsync simulate")
     from crdtsync.devtools.sim.__main__ import main
 
     return main(list(arguments), "crdtsync simulate")

@@ -24,7 +24,11 @@ SAVE_EVERY = 60.0  # seconds between saves of a running campaign's report
 
 def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.sim") -> int:
     """Run the command and return 0 if every run passes, else 1. `name` is the program name in the help text."""
-    parser = argparse.ArgumentParser(prog=name, description="Run clusters in virtual time and inject faults.")
+    parser = argparse.ArgumentParser(
+        prog=name,
+        description="Run clusters in virtual time and inject faults.",
+        epilog="For the hub's simulator, see: crdtsync simulate --hub --help",
+    )
     parser.add_argument("--seed", type=int, help="run one seed")
     parser.add_argument("--seeds", metavar="A..B", help="run seeds A to B (A:B: to B - 1)")
     parser.add_argument("--jobs", type=int, default=1, metavar="N", help="number of worker processes")
@@ -69,14 +73,14 @@ def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.sim
         parser.error("pass exactly one of --seed, --seeds, --case or --nodes")
     if options.case is not None:
         case = _load_case(options.case, parser)
-        return _print_verdict(case.run(trace=print if options.trace else None), options.trace)
+        return print_verdict(case.run(trace=print if options.trace else None), options.trace)
     if options.seeds is not None:
-        return _run_campaign(*_range(options.seeds, parser), options, parser)
+        return _run_campaign(*seed_range(options.seeds, parser), options, parser)
     plan = chosen(options.seed, _disabled_faults(options), not options.basic, options.features)
     return _shrink(options.seed, plan, options.save) if options.shrink else _run_seed(options.seed, plan, options.trace)
 
 
-def _range(text: str, parser: argparse.ArgumentParser) -> tuple[int, int]:
+def seed_range(text: str, parser: argparse.ArgumentParser) -> tuple[int, int]:
     """Return the first and last seed of "A..B" (B included) or "A:B" (B excluded)."""
     first, dots, last = text.partition("..") if ".." in text else text.partition(":")
     try:
@@ -122,7 +126,7 @@ def _fleet(options: argparse.Namespace, parser: argparse.ArgumentParser) -> int:
         results.append(run_fleet(seed, size, print if options.trace else None))
         print(results[-1].line(), flush=True)
         if not results[-1].verdict.ok:
-            return _print_verdict(results[-1].verdict, options.trace)
+            return print_verdict(results[-1].verdict, options.trace)
     too_fast = superlinear(results)
     print(too_fast or "A server's traffic grows no faster than the number of devices.")
     return 1 if too_fast else 0
@@ -162,10 +166,10 @@ def _shrink(seed: int, plan: Plan, save: Path | None) -> int:
 
 
 def _run_seed(seed: int, plan: Plan, trace: bool) -> int:
-    return _print_verdict(run(seed, print if trace else None, plan), trace)
+    return print_verdict(run(seed, print if trace else None, plan), trace)
 
 
-def _print_verdict(verdict: Verdict, trace: bool) -> int:
+def print_verdict(verdict: Verdict, trace: bool) -> int:
     if not trace and not verdict.ok:
         print("\n".join(verdict.tail))
     print(verdict.summary())

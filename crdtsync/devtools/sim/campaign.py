@@ -22,6 +22,7 @@ MESSAGES = frozenset((
     "link broken",
 ))  # fmt: skip
 FAULTS = (INJECTED - {"join", "leave"}) | MESSAGES  # a seed counts only if one of these occurred
+FAULT = "fault: "  # starts the name of each fault of the hub's simulator
 PER_SEED = ("operations", "nodes", "faults", "settled")  # settled: seconds from the last fault to convergence
 FINGERPRINT_SEEDS = 20  # number of initial seeds whose trace hashes identify the code
 REPORT_FILE = "campaign.json"
@@ -50,7 +51,7 @@ class Report(msgspec.Struct):
     def add(self, outcome: Outcome) -> None:
         """Add the outcome of one seed."""
         verdict = outcome.verdict
-        faults = sum(count for name, count in verdict.counters.items() if name in FAULTS)
+        faults = sum(count for name, count in verdict.counters.items() if name in FAULTS or name.startswith(FAULT))
         self.seeds += 1
         self.processor_seconds += outcome.processor_seconds
         values = verdict.operations, verdict.nodes, faults, verdict.settled_in
@@ -109,20 +110,23 @@ class Outcome(msgspec.Struct):
     processor_seconds: float
 
 
-def run_seed(seed: int, planner: Planner) -> Outcome:
-    """Run one seed."""
+def _run_planned(planner: Planner, seed: int) -> Verdict:
+    return run(seed, plan=planner(seed))
+
+
+def _timed(run_seed: Callable[[int], Verdict], seed: int) -> Outcome:
     started = time.process_time()
-    return Outcome(run(seed, plan=planner(seed)), time.process_time() - started)
+    return Outcome(run_seed(seed), time.process_time() - started)
 
 
-def outcomes(seeds: range, planner: Planner, jobs: int) -> Iterator[Outcome]:
+def outcomes(seeds: range, run_seed: Callable[[int], Verdict], jobs: int) -> Iterator[Outcome]:
     """Yield the outcomes of the seeds in order, using `jobs` processes."""
     if jobs <= 1:
-        yield from (run_seed(seed, planner) for seed in seeds)
+        yield from (_timed(run_seed, seed) for seed in seeds)
         return
     context = multiprocessing.get_context("spawn")
     with context.Pool(jobs, maxtasksperchild=SEEDS_PER_WORKER // CHUNK) as pool:
-        yield from pool.imap(partial(run_seed, planner=planner), seeds, CHUNK)
+        yield from pool.imap(partial(_timed, run_seed), seeds, CHUNK)
 
 
 def campaign(
@@ -134,17 +138,17 @@ def campaign(
     `previous` is a report that starts at `first`. The campaign resumes where it ends, and reruns its failed seeds
     because the bug may have been fixed. Raises `CodeChanged` if the report's first seeds now run differently.
     """
-    report = previous or Report(first)
+    report, run_seed = previous or Report(first), partial(_run_planned, planner)
     again = range(first, first + len(report.traces))
-    traces = [outcome.verdict.trace_hash for outcome in outcomes(again, planner, jobs)]
+    traces = [outcome.verdict.trace_hash for outcome in outcomes(again, run_seed, jobs)]
     for seed, before, now in zip(again, report.traces, traces, strict=True):
         if before != now and str(seed) not in report.failed:
             raise CodeChanged
     report.traces = traces
     for name in list(report.failed):
-        if run_seed(int(name), planner).verdict.ok:
+        if run_seed(int(name)).ok:
             report.passing[name] = report.failed.pop(name)
-    for outcome in outcomes(range(first + report.seeds, last + 1), planner, jobs):
+    for outcome in outcomes(range(first + report.seeds, last + 1), run_seed, jobs):
         report.add(outcome)
         if progress is not None:
             progress(outcome.verdict, report)

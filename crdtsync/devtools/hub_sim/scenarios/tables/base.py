@@ -61,7 +61,10 @@ class Tables(Scenario):
     def __init__(self, world: World, plan: Plan) -> None:
         super().__init__(world, plan)
         layout = self.layout = msgspec.convert(plan.setup, Layout)
-        self.databases = {name: Database(world.network, layout.ddl(name)) for name in layout.directions}
+        self.databases = {
+            name: Database(world.network, layout.ddl(name), deferred_keys=layout.deferred_tables(name))
+            for name in layout.directions
+        }
         self.cache, self.feed = Cache(world.network), Queue(world.network)
         self.servers = {**self.databases, CACHE: self.cache, FEED: self.feed}
         self.unfinished = 0  # actions that wait for a lock, and faults that have yet to end
@@ -172,15 +175,23 @@ class Tables(Scenario):
         return list(self._unequal()) or self._complaints()
 
     def _unequal(self) -> Iterator[str]:
-        wanted = self._mapped_rows(SOURCE)
-        for system in list(self.databases)[1:]:
-            yield from _compare(system, self._mapped_rows(system), wanted)
+        agreed = self.agreed_rows()
+        for system, database in list(self.databases.items())[1:]:
+            yield from _compare(system, self._mapped(present_rows(database, self.layout.tables)), self._mapped(agreed))
         for table in self.layout.tables if not self.layout.local_ids else ():
-            rows = {str(row["id"]): self._fields(table, row) for row in self.databases[SOURCE].rows(table)}
+            rows = {str(row["id"]): self._fields(table, row) for row in self._rows_to_copy(table)}
             copies = {CACHE: self.cache.records(table)} if self.layout.has_cache else {}
             copies |= {FEED: last_messages(self.feed, table)} if self.layout.has_feed else {}
             for system, records in copies.items():
                 yield from _compare(system, {key: self._fields(table, row) for key, row in records.items()}, rows)
+
+    def agreed_rows(self) -> dict[str, list[Row]]:
+        """What all databases have to have, in the form of `present_rows`."""
+        return present_rows(self.databases[SOURCE], self.layout.tables)
+
+    def _rows_to_copy(self, table: str) -> list[Row]:
+        """Of the last database that the hub reads, with its references as keys."""
+        return self.databases[self.layout.systems("in", "both")[-1]].rows(table)
 
     def _fields(self, table: str, row: Row) -> list[str]:
         return [str(row.get(column)) for column in self.layout.columns(table)]
@@ -189,11 +200,11 @@ class Tables(Scenario):
         """Whether a row is a copy's own, which the hub has to leave alone."""
         return False
 
-    def _mapped_rows(self, system: str) -> dict[str, Any]:
+    def _mapped(self, by_tag: Mapping[str, list[Row]]) -> dict[str, Any]:
         key = [] if self.layout.local_ids else ["id"]
         return {
             tag: [[row[column] for column in (*key, *self.layout.columns(row["table"]))] for row in rows]
-            for tag, rows in present_rows(self.databases[system], self.layout.tables).items()
+            for tag, rows in by_tag.items()
             if not self.is_foreign(tag)
         }
 
@@ -204,7 +215,7 @@ class Tables(Scenario):
         return letters or [f"the status says: {problem}" for problem in status.status(state)["problems"]]
 
     def check(self) -> None:
-        oracle = Oracle(self.layout, self.databases, self.world.count)
+        oracle = Oracle(self.layout, self.databases, self.agreed_rows(), self.world.count)
         for tag in list(oracle.steps):
             if self.is_ordinary(tag):
                 oracle.check_row(tag)

@@ -29,16 +29,21 @@ class Layout(msgspec.Struct, kw_only=True):
     is_prefilled: bool = False  # the two-way copies start with the same rows
     all_columns: bool = False  # then only one-way copies can have a `NOTE`
     cascades: bool = True  # deleting a parent deletes its children
+    defers_keys: bool = False  # in the source, two rows can share a key within a transaction
     verify_every: float = 0  # 0 verifies only after a gap, so that no repair hides a lost change
     batch_size: int = 500
     page_rows: int = 100
     reading: dict[str, Any] = {}  # further keys of the flows that read
+    source_flow: dict[str, Any] = {}  # and of those of the source
 
     def systems(self, *directions: str) -> list[str]:
         return [name for name, direction in self.directions.items() if direction in directions]
 
     def has_notes(self, system: str) -> bool:
         return system != SOURCE and (self.directions[system] == "out" or not self.all_columns)
+
+    def deferred_tables(self, system: str) -> list[str]:
+        return self.tables if self.defers_keys and system == SOURCE else []
 
     def columns(self, table: str) -> list[str]:
         """Those that flows map, without the key."""
@@ -74,6 +79,7 @@ class Layout(msgspec.Struct, kw_only=True):
         keys["verify_every"] = self.verify_every
         if system != CACHE:
             keys |= {"all_columns": self.all_columns} | ({"existing": "ask"} if system != SOURCE else {})
+        keys |= self.source_flow if system == SOURCE else {}
         return keys | ({"explicit_deletes_share": 0.5, **self.reading} if direction != "out" else {})
 
     def _entity(self, table: str) -> str:

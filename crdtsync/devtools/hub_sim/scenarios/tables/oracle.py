@@ -7,15 +7,21 @@ from typing import Any
 
 from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, Step, present_rows, steps_by_tag
-from crdtsync.devtools.hub_sim.scenarios.tables.layout import NOTE, REFERENCE, SOURCE, Layout
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import NOTE, REFERENCE, Layout
 from crdtsync.devtools.hub_sim.systems import Database
 
 
 class Oracle:
     """For the end of a run, when all systems agree."""
 
-    def __init__(self, layout: Layout, databases: Mapping[str, Database], count: Callable[[str], None]) -> None:
-        self._layout, self._count = layout, count
+    def __init__(
+        self,
+        layout: Layout,
+        databases: Mapping[str, Database],
+        agreed: Mapping[str, list[Row]],
+        count: Callable[[str], None],
+    ) -> None:
+        self._layout, self._agreed, self._count = layout, agreed, count
         self._sources = layout.systems("in", "both")
         self.steps = steps_by_tag(databases)
         self.rows = {name: present_rows(database, layout.tables) for name, database in databases.items()}
@@ -29,7 +35,7 @@ class Oracle:
         self._check_not_doubled(tag)
         self._check_deletions(tag)
         self._check_existence(tag)
-        if rows := self.rows[SOURCE].get(tag):
+        if rows := self._agreed.get(tag):
             for column in self._layout.columns(rows[0]["table"]):
                 self._check_value(tag, column, rows[0][column])
 
@@ -68,7 +74,7 @@ class Oracle:
 
     def _check_existence(self, tag: str) -> None:
         deletions = [step for step in self.writes(tag) if step.after is None and step.change.cause != "truncate"]
-        if tag not in self.rows[SOURCE]:
+        if tag not in self._agreed:
             if not any(self._causes_of_removal(tag)):
                 raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
         elif lasting := [step for step in deletions if not step.is_undone]:

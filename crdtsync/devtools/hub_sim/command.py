@@ -1,0 +1,95 @@
+"""The command line of the hub's simulator: `crdtsync simulate --hub`."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from crdtsync.devtools.hub_sim.plan import Plan
+from crdtsync.devtools.hub_sim.plants import PLANTS, planted
+from crdtsync.devtools.hub_sim.runner import draw, run
+from crdtsync.devtools.hub_sim.scenarios import SCENARIOS
+from crdtsync.devtools.hub_sim.shrink import shrink
+from crdtsync.devtools.sim.__main__ import print_verdict, seed_range
+from crdtsync.devtools.sim.campaign import Report, outcomes
+from crdtsync.devtools.sim.runner import Verdict
+
+
+def main(arguments: list[str], name: str) -> int:
+    """Returns 0 if every run passes, and otherwise 1.  `name` is that of the program, for the help."""
+    parser = _parser(name)
+    options = parser.parse_args(arguments)
+    if options.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    if options.seeds is not None:
+        if options.trace or options.shrink:
+            parser.error("--trace and --shrink require --seed or --case")
+        return _run_campaign(*seed_range(options.seeds, parser), options)
+    plan = draw(options.seed, options.scenario) if options.case is None else _load(options.case, parser)
+    with planted(options.plant):
+        if options.shrink:
+            return _shrink(plan, options.save)
+        return print_verdict(run(plan, print if options.trace else None), options.trace)
+
+
+def run_seed(seed: int, scenario: str = "", plant: str = "") -> Verdict:
+    with planted(plant):
+        return run(draw(seed, scenario))
+
+
+def _parser(name: str) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog=name,
+        description="Run the hub in virtual time, with systems in memory, and inject faults.",
+        epilog="known bugs:\n" + "\n".join(f"  {plant.name}: {plant.description}" for plant in PLANTS),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--hub", action="store_true", help="simulate the hub instead of the store")
+    runs = parser.add_mutually_exclusive_group(required=True)
+    runs.add_argument("--seed", type=int, help="run one seed")
+    runs.add_argument("--seeds", metavar="A..B", help="run seeds A to B (A:B: to B - 1)")
+    runs.add_argument("--case", type=Path, metavar="FILE", help="run a plan saved by --shrink")
+    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="number of worker processes")
+    parser.add_argument("--trace", action="store_true", help="print the writes, the faults and the hub's log")
+    parser.add_argument("--shrink", action="store_true", help="reduce a failing run to a small one and print it")
+    parser.add_argument("--save", type=Path, metavar="FILE", help="where --shrink saves the plan")
+    parser.add_argument("--scenario", choices=list(SCENARIOS), default="", help="use this one for every seed")
+    bugs = [plant.name for plant in PLANTS]
+    parser.add_argument("--plant", choices=bugs, default="", metavar="BUG", help="put a known bug into the hub")
+    return parser
+
+
+def _load(file: Path, parser: argparse.ArgumentParser) -> Plan:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=Plan)
+    except OSError as error:
+        parser.error(f"--case {file}: {error.strerror}")
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        parser.error(f"--case {file} is not a plan saved by --shrink: {error}")
+
+
+def _shrink(plan: Plan, save: Path | None) -> int:
+    if (smallest := shrink(plan, lambda line: print(line, file=sys.stderr, flush=True))) is None:
+        print(f"seed {plan.seed} does not fail")
+        return 0
+    if save is not None:
+        save.write_bytes(msgspec.json.format(msgspec.json.encode(smallest)) + b"\n")
+    print(smallest.hub_file)
+    print(run(smallest, print).summary())
+    return 1
+
+
+def _run_campaign(first: int, last: int, options: argparse.Namespace) -> int:
+    report = Report(first)
+    run_one: Callable[[int], Verdict] = partial(run_seed, scenario=options.scenario, plant=options.plant)
+    for outcome in outcomes(range(first, last + 1), run_one, options.jobs):
+        report.add(outcome)
+        if not outcome.verdict.ok:
+            print(outcome.verdict.summary(), flush=True)
+    print(report.text(), end="")
+    return 1 if report.failed else 0

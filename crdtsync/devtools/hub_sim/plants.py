@@ -1,0 +1,78 @@
+"""Known bugs, which show that the simulator finds bugs.  Each is a change to the text of a function of the hub."""
+
+from __future__ import annotations
+
+import inspect
+import textwrap
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from types import CodeType
+from typing import NamedTuple
+
+
+class Plant(NamedTuple):
+    name: str
+    description: str
+    module: str  # within `crdtsync.hub`
+    function: str  # its qualified name
+    old: str  # occurs once in the function
+    new: str
+
+
+PLANTS = [
+    Plant(
+        "repeated-deletion",
+        "A deletion that is read again after a rename deletes the record that has its key now.",
+        "edits.keys",
+        "KeyReader._is_repeated_deletion",
+        "if not self._is_repeat(work, arrival):",
+        "if True:",
+    ),
+    Plant(
+        "repeated-edit",
+        "An edit that is read again goes to a parked record that has become more like it than its own.",
+        "edits.keys",
+        "KeyReader._at",
+        "if self._is_repeat(work, arrival):",
+        "if False:",
+    ),
+    Plant(
+        "forgotten-departure",
+        "A record that passes through a key erases the version with which a row has left it.",
+        "merge.renaming",
+        "Renamer._left_behind",
+        "Link(max(link.version, places.last_change))",
+        "Link(link.version)",
+    ),
+    Plant(
+        "lost-newcomer",
+        "A new row under the key of one that is being renamed is lost if the hub stops just after the rename.",
+        "edits.keys",
+        "KeyReader.locate",
+        "if old_key and old_key != key:  #",
+        "if located.is_renamed and old_key:  #",
+    ),
+]
+
+
+@contextmanager
+def planted(name: str) -> Iterator[None]:
+    """Within it, the hub has that bug.  An empty name plants none.  Raises LookupError if the code has changed."""
+    if not name:
+        yield
+        return
+    (plant,) = (each for each in PLANTS if each.name == name)
+    owner: object = import_module(f"crdtsync.hub.{plant.module}")
+    for part in plant.function.split("."):
+        owner = inspect.getattr_static(owner, part)
+    function = inspect.unwrap(getattr(owner, "fget", owner))  # type: ignore[arg-type]
+    source, original = textwrap.dedent(inspect.getsource(function)), function.__code__
+    if source.count(plant.old) != 1:
+        raise LookupError(f"The bug {name} cannot be planted: {plant.function} must contain {plant.old!r} once.")
+    module = compile(source.replace(plant.old, plant.new), f"<{name}>", "exec")
+    (function.__code__,) = (each for each in module.co_consts if isinstance(each, CodeType))
+    try:
+        yield
+    finally:
+        function.__code__ = original
