@@ -53,6 +53,38 @@ PLANTS = [
         "if old_key and old_key != key:  #",
         "if located.is_renamed and old_key:  #",
     ),
+    Plant(
+        "half-transaction",
+        "The pages of a source's transaction are delivered as they are read.",
+        "inbound.transactions",
+        "WholeTransactions.apply",
+        "ends=not page.unfinished",
+        "ends=True",
+    ),
+    Plant(
+        "stranger",
+        "Whichever database answers at an address passes for the known one.",
+        "identity.judgement",
+        "judge",
+        "if not obstacle:",
+        "if is_at_address:",
+    ),
+    Plant(
+        "no-brake",
+        "Deletions pass without a question although they exceed `explicit_deletes_max`.",
+        "gate.policy",
+        "judge",
+        "return _judge_reported(flow, harm)",
+        "return Verdict()",
+    ),
+    Plant(
+        "unpaired-row",
+        "Of several rows that the hub inserts together, the last gets no pair of ids.",
+        "ids.writing",
+        "Writer._insert",
+        "for key, id in keys.items()])",
+        "for key, id in keys.items()][: max(len(keys) - 1, 1)])",
+    ),
 ]
 
 

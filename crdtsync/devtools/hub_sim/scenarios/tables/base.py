@@ -25,13 +25,14 @@ LOG_FAULTS = ("lost log", "database failover", "database restore")
 LOCK_SECONDS = 0.005  # after which an application tries again to write to a database that the hub has locked
 
 
-def draw_settings(random: Random) -> dict[str, Any]:
-    """The keys of a `Layout` that every scenario leaves to chance."""
+def draw_settings(random: Random, **fixed: Any) -> dict[str, Any]:
+    """The keys of a `Layout` that are left to chance, unless they are `fixed`."""
     return {
         "all_columns": random.random() < 0.5,
         "verify_every": random.choice([0, 0, 4]),
         "batch_size": random.choice([2, 500, 500]),
         "page_rows": random.choice([3, 100, 100]),
+        **fixed,
     }
 
 

@@ -35,7 +35,7 @@ class Gate(base.Tables):
             rows=24,
             is_prefilled=random.random() < 0.5,
             reading={"explicit_deletes_max": DELETES_MAX},
-            **base.draw_settings(random) | {"page_rows": 100},
+            **base.draw_settings(random, page_rows=100),
         )
         writes = draw_writes(random, layout)
         faults = base.draw_faults(random, writes[20:], MISTAKES, random.randint(1, 2))

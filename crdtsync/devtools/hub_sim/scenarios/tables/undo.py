@@ -34,7 +34,7 @@ class Undo(base.Tables):
             directions={SOURCE: "both", BRANCH: "both"},
             rows=4,
             local_ids=random.random() < 0.5,
-            **base.draw_settings(random) | {"all_columns": False},
+            **base.draw_settings(random, all_columns=False),
         )
         writes = draw_writes(random, layout)
         mistake = Action(random.choice(writes[10:50]).at, "mistake", {"system": SOURCE}, is_fault=True)
