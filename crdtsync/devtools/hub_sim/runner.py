@@ -18,7 +18,7 @@ from crdtsync.hub.operations import Rejected, actions, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.tasks.steps import Steps, Task
 
-NODE_COUNTS = (1, 1, 1, 2, 3, 3)
+NODE_COUNTS = (1, 1, 1, 1, 1, 1, 2, 3)  # a cluster takes twice the time
 OPERATOR_SECONDS = 2.0  # between two looks at the open conflicts
 LOOK_SECONDS = 0.5  # between two comparisons of the systems
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 import threading
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -14,7 +15,9 @@ from unittest import mock
 from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.errors import CrdtsyncError
+from crdtsync.hub.commerce.customers import people
 from crdtsync.hub.connector import TransactionRefused, Unavailable
+from crdtsync.hub.ids import tables
 from crdtsync.hub.tasks.steps import Task
 from crdtsync.hub.tasks.worker import Worker
 
@@ -28,13 +31,17 @@ class _Lock:
         self._world, self._is_held = world, False
         self._holder: Task | None = None
 
-    def acquire(self) -> None:
+    def acquire(self, blocking: bool = True) -> bool:
+        if self._is_held and not blocking:
+            return False
         if self._is_held:
             self._world.fail(error := Violation("lock: a step waits for a lock that nothing will release"))
             raise error
-        self._is_held, self._holder = True, next(reversed(self._world.time.running), None)
+        # A lock for which nobody waits may be held across a yield.
+        self._is_held, self._holder = True, next(reversed(self._world.time.running), None) if blocking else None
         if self._holder is not None:
             self._world.lock_holders.append(self._holder)
+        return True
 
     def release(self) -> None:
         self._is_held = False
@@ -46,6 +53,20 @@ class _Lock:
 
     def __exit__(self, *_: object) -> None:
         self.release()
+
+
+class _ProcessLock:
+    """Stands in for a lock of a module.  Each machine has its own, and a step that holds it can take it again."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+
+    def __enter__(self) -> None:
+        self._world.lock_holders.extend(self._world.time.running[-1:])
+
+    def __exit__(self, *_: object) -> None:
+        for task in self._world.time.running[-1:]:
+            self._world.lock_holders.remove(task)
 
 
 class _Trace(logging.Handler):
@@ -79,4 +100,9 @@ def watching(world: World) -> Iterator[None]:
         for name, module in list(sys.modules.items()):
             if name.startswith("crdtsync.hub.") and vars(module).get("threading") is threading:
                 stack.enter_context(mock.patch.object(module, "threading", watched_threading))
+        new_lock = partial(_ProcessLock, world)
+        stack.enter_context(mock.patch.object(people, "deciding", new_lock()))
+        stack.enter_context(
+            mock.patch.multiple(tables, _creating=defaultdict(new_lock), _setting_up=defaultdict(new_lock))
+        )
         yield

@@ -52,7 +52,7 @@ class Layout(msgspec.Struct, kw_only=True):
     def ddl(self, system: str) -> str:
         statements = []
         for table in self.tables:
-            key = "INTEGER PRIMARY KEY AUTOINCREMENT" if table in RELATED else "INT NOT NULL PRIMARY KEY"
+            key = "INTEGER PRIMARY KEY AUTOINCREMENT" if table in RELATED else "INT NOT NULL"
             columns = [f"id {key}", "tag TEXT NOT NULL", *(f"{name} TEXT" for name in EDITED), f"{UNIQUE} TEXT UNIQUE"]
             if table in PARENTS:
                 action = " ON DELETE CASCADE" if self.cascades else ""
@@ -60,6 +60,8 @@ class Layout(msgspec.Struct, kw_only=True):
             if self.has_notes(system):
                 columns.append(f"{NOTE} TEXT")
             statements.append(f"CREATE TABLE {table} ({', '.join(columns)})")
+            if table not in RELATED:  # in this form the key can be deferred
+                statements.append(f"CREATE UNIQUE INDEX {table}_key ON {table} (id)")
         return "; ".join(statements)
 
     def hub_file(self, nodes: list[str]) -> str:
