@@ -66,6 +66,7 @@ class WooCommerce(Connector):
     Options = settings.Options
     coarse_versions = True
     is_shop = True
+    overwrites_levels = True
 
     def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
         super().__init__(system, flows, folder)
