@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from crdtsync.devtools.hub_sim.scenario import Violation
-from crdtsync.devtools.hub_sim.systems import Call, Network
+from crdtsync.devtools.hub_sim.systems import Call, Change, Database, Network
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps, Task
@@ -83,7 +83,7 @@ class World:
         self.clock = self.time.clock()  # the true time, which the systems have
         self.random = random.Random(f"world {seed}")
         self.network = Network(FOLDER, self.clock)
-        self.network.before_call = self.network.after_call = self._during_call
+        self.network.before_call, self.network.after_call = self._during_call, self._after_call
         self.machines: dict[str, Machine] = {}
         self.node_faults: list[NodeFault] = []
         self.lock_holders: list[Task] = []  # for each lock of a hub that is held now
@@ -92,6 +92,7 @@ class World:
         self.tail: deque[str] = deque(maxlen=TAIL)
         self._show, self._digest, self._began = show, hashlib.sha256(), self.time.now
         self._later = 0
+        self._traced: dict[Database, int] = {}  # the length of each journal at the hub's last commit
 
     def trace(self, text: str) -> None:
         """Add a line to the trace.  It must be the same in each run of the plan."""
@@ -112,10 +113,10 @@ class World:
 
     def fail(self, error: Exception) -> None:
         """End the run as soon as the current step is over."""
-        if isinstance(error, Violation):
-            self.problem = self.problem or str(error)
-        else:
-            self.problem = self.problem or f"{type(error).__name__}: {error}\n{''.join(traceback.format_exception(error))}"
+        problem = str(error)
+        if not isinstance(error, Violation):
+            problem = f"{type(error).__name__}: {error}\n{''.join(traceback.format_exception(error))}"
+        self.problem = self.problem or problem
 
     def wait(self, condition: Callable[[], object], seconds: float, every: float = 0) -> bool:
         """Run the tasks until the condition holds, and return whether it does.  Raises Violation after a failure."""
@@ -146,6 +147,14 @@ class World:
         """None if the process that had this clock has ended."""
         return next((m for m in self.machines.values() if m.node is not None and m.node.time_source is clock), None)
 
+    def _after_call(self, call: Call) -> None:
+        if call.commits and isinstance(call.server, Database):
+            journal, first = call.server.journal, self._traced.get(call.server, 0)
+            self._traced[call.server] = len(journal)
+            for change in (change for change in journal[first:] if change.by == "hub"):
+                self.trace(f"  the hub writes {call.connector.system.name}: {_describe(change)}")
+        self._during_call(call)
+
     def _during_call(self, call: Call) -> None:
         """Before and after a connector's call, other tasks may work, and its node may die or freeze.  Raises Killed."""
         if call.method in ROUTINE or not self.time.running or self.time.running[-1].clock is self.clock:
@@ -175,3 +184,12 @@ class World:
     def _may_step(self, task: Task) -> bool:
         machine = self.machine_with(task.clock)
         return machine is None or self._is_free(machine)
+
+
+def _describe(change: Change) -> str:
+    """A row goes by its first two columns."""
+    before, after = change.before or {}, change.after or {}
+    row = f"{change.table} {list((before or after).values())[:2]}"
+    if not (before and after):
+        return f"{'deletes' if before else 'inserts'} {row}"
+    return f"updates {row} with { {name: value for name, value in after.items() if before.get(name) != value} }"

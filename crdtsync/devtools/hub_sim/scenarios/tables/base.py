@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from functools import partial
 from random import Random
 from typing import Any
@@ -36,7 +36,7 @@ def draw_settings(random: Random, **fixed: Any) -> dict[str, Any]:
     }
 
 
-def draw_faults(random: Random, writes: Sequence[Action], choices: Sequence[tuple[str, str]], count: int) -> list[Action]:
+def draw_faults(random: Random, writes: list[Action], choices: list[tuple[str, str]], count: int) -> list[Action]:
     """`choices` are pairs of a kind and a system.  Each fault comes just before or after a write."""
     faults = []
     for _ in range(count):
@@ -46,13 +46,15 @@ def draw_faults(random: Random, writes: Sequence[Action], choices: Sequence[tupl
     return faults
 
 
-def draw_connection_faults(random: Random, writes: Sequence[Action], layout: Layout) -> list[Action]:
+def draw_connection_faults(random: Random, writes: list[Action], layout: Layout) -> list[Action]:
     systems = [*layout.directions, *[CACHE] * layout.has_cache, *[FEED] * layout.has_feed]
     choices = [(kind, system) for kind in CONNECTION_FAULTS for system in systems]
     return draw_faults(random, writes, choices, random.randint(2, 5))
 
 
-def draft_of(layout: Layout, nodes: list[str], actions: list[Action], node_faults: tuple[str, ...] = NODE_FAULTS) -> Draft:
+def draft_of(
+    layout: Layout, nodes: list[str], actions: list[Action], node_faults: tuple[str, ...] = NODE_FAULTS
+) -> Draft:
     return Draft(layout.hub_file(nodes), msgspec.to_builtins(layout), actions, node_faults)
 
 

@@ -119,7 +119,7 @@ class Oracle:
         if edit.is_undone:
             has_spread = any(step.system != edit.system and _is_same(step, edit, column) for step in following)
             return not has_spread or self._layout.directions[edit.system] == "in"  # then the operator follows it
-        # "The hub writes the one value over the other, and the log of that database is lost before the hub has read it."
+        # "The hub writes the one value over the other, and the log of that database is lost before [it is read]."
         overwrites = (step for step in following if step.system == edit.system and step.by == "hub")
         return any(step.time < (edit.missed_at or 0) for step in overwrites)
 
