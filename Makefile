@@ -12,7 +12,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-long test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
+.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-long test-long-store test-long-hub test-long-pure test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -100,14 +100,16 @@ collect: $(VENV)/.kernels $(VENV)/.packages
 # that both produce the same bytes. Many tests wait for processes, so four workers keep two cores busy.
 ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 ALONE := tests/storage/test_lack_of_memory.py
+HUB := tests/hub tests/deploy
+OUTSIDE_THE_HUB := $(addprefix --ignore ,$(HUB) $(ALONE))
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries lint types proto-check collect
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist worksteal --ignore $(ALONE) --ignore tests/hub --ignore tests/deploy
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist worksteal $(OUTSIDE_THE_HUB)
 	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-client test-alone test-pure
 
 # A file stays on one worker, so that its server starts once.  `.ci/servers` installs the servers; without one, its tests skip.
 test-hub: $(VENV)/.kernels $(VENV)/.groceries
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 3 --dist loadfile tests/hub tests/deploy
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 3 --dist loadfile $(HUB)
 
 # The TypeScript client's type checker, linter and tests, and whether its committed bundle matches its sources.
 CLIENT := clients/typescript
@@ -132,22 +134,40 @@ test-pure: $(VENV)/.packages
 # Build the kernels with AddressSanitizer and UBSan in a copy of the tree, and feed them valid and invalid bytes.
 SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
-test-sanitized test-long: export ALL_CASES := 1
 test-sanitized: env
 	rm -rf $(SANITIZED) && mkdir -p $(SANITIZED)
 	cp -r crdtsync native tests setup.py pyproject.toml README.md LICENSE $(SANITIZED)
 	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/crdtsync/hub/*.so $(SANITIZED)/native/*.c
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
-		$(CURDIR)/$(BIN)/python -m pytest -q tests/kernels tests/rows tests/datatypes tests/system/fuzz tests/system/hostile \
-		tests/hub/test_codec.py tests/hub/test_settled.py tests/hub/connectors/test_pgoutput.py --timeout 3600
+		$(CURDIR)/$(BIN)/python -m pytest -q -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes tests/system/fuzz \
+		tests/system/hostile tests/hub/test_codec.py tests/hub/test_settled.py tests/hub/connectors/test_pgoutput.py --timeout 3600
 
-# Every test with all its cases, on both kernels. Load tests of real processes skip the pure ones, which only slow them.
-NOT_PURE := browser cli client daemon deploy hub security web $(addprefix devtools/,bench demo maelstrom) $(addprefix system/,floods integration nemesis power)
-test-long: $(VENV)/.flights $(VENV)/.groceries test-sanitized
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200 --ignore tests/hub/careless
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' -n 3 --dist worksteal tests/hub/careless
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%) --ignore $(ALONE)
+# Every test with all its cases, in four parts that can be run alone. A part that fails does not stop the others.
+# The campaigns of random seeds run this share of their size; at 100 they take most of a day.
+LONG_PERCENT ?= 5
+LONG_PARTS := test-sanitized test-long-store test-long-pure test-long-hub
+$(LONG_PARTS): export ALL_CASES := 1
+$(LONG_PARTS): export LONG_PERCENT := $(LONG_PERCENT)
+EVERY_TEST := CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
+test-long:
+	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
+	@$(MAKE) --no-print-directory --keep-going -j1 $(LONG_PARTS)
+
+test-long-store: $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
+	$(EVERY_TEST) -n 3 --dist worksteal $(OUTSIDE_THE_HUB)
+	$(EVERY_TEST) $(ALONE)
+
+test-long-hub: $(VENV)/.kernels $(VENV)/.groceries
+	$(EVERY_TEST) -n 3 --dist loadfile $(HUB) --ignore tests/hub/careless
+	$(EVERY_TEST) -n 3 --dist worksteal tests/hub/careless
+
+# Left out are load tests of real processes, which the pure kernels only slow, and tests that use no kernels.
+NOT_PURE := browser cli client daemon security web test_style.py test_typing.py \
+	$(addprefix devtools/,bench demo hub_sim maelstrom) $(addprefix system/,floods integration nemesis power) \
+	$(addprefix system/model/,edges placement retirement test_model.py)
+test-long-pure: $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
+	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 3 --dist worksteal $(OUTSIDE_THE_HUB) $(NOT_PURE:%=--ignore tests/%)
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest $(ALONE)
 
 $(VENV)/.bench: $(VENV)/.kernels $(VENV)/.packages

@@ -13,6 +13,7 @@ from crdtsync.devtools.sim.world import Violation
 from crdtsync.errors import ConfigError, MembershipMisuse
 from crdtsync.replication.cluster.founding import Founding
 from crdtsync.storage.identity import Identity
+from tests.lengths import long_cases
 from tests.replication.cluster import Cluster, Node, linked
 from tests.replication.founding_sim import play
 
@@ -139,7 +140,7 @@ def test_a_sample_of_random_schedules() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(0, 3000, 500))
 def test_random_schedules(first: int) -> None:
-    play(range(first, first + 500))
+    play(range(first, first + long_cases(500)))
 
 
 def forget_votes_at_a_restart(patch: pytest.MonkeyPatch) -> None:

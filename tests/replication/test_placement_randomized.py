@@ -9,6 +9,7 @@ import pytest
 
 from crdtsync.errors import LastHolder, MembershipMisuse
 from crdtsync.kernels import row_dead
+from tests.lengths import long_cases
 
 from .placed import hold, leave, placed, restart, settle
 
@@ -69,6 +70,6 @@ def test_random_changes_lose_nothing(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3, 300))
+@pytest.mark.parametrize("seed", range(3, 3 + long_cases(297)))
 def test_many_random_changes_lose_nothing(seed):
     run(seed)

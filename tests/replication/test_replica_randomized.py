@@ -22,6 +22,7 @@ from crdtsync.replication.replica import Incoming, OutgoingSnapshot, Replica
 from crdtsync.storage.bucket import HIDDEN
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import decode_row
+from tests.lengths import long_cases
 from tests.replication.cluster import BUCKET
 from tests.storage.helpers import NOW, batch, bucket_of, check_invariants, config, run_scenarios
 
@@ -371,4 +372,4 @@ def test_random_faults_end_in_convergence() -> None:
 
 @pytest.mark.long
 def test_random_faults_end_in_convergence_on_many_seeds() -> None:
-    run_scenarios(run_world, range(140, 10_000))
+    run_scenarios(run_world, range(140, 140 + long_cases(9860)))

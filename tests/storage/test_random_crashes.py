@@ -27,6 +27,7 @@ from crdtsync.rows.keys import top
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
+from tests.lengths import long_cases
 from tests.storage.helpers import (
     NOW,
     add,
@@ -347,4 +348,4 @@ def test_random_crashes_recover_a_valid_state() -> None:
 @pytest.mark.long
 @pytest.mark.timeout(0)
 def test_random_crashes_recover_a_valid_state_over_many_seeds() -> None:
-    run_scenarios(run_scenario, range(200, 20_200))
+    run_scenarios(run_scenario, range(200, 200 + long_cases(20_000)))

@@ -17,7 +17,7 @@ from crdtsync.errors import Insufficient, InvalidValue, ReservationElsewhere, Re
 from crdtsync.rows import values
 from crdtsync.rows.keys import top
 from crdtsync.storage.txn import Txn
-from tests.lengths import cases
+from tests.lengths import cases, long_cases
 from tests.storage.edges import BUCKET, Machine, Time, agree, is_behind, refetch, send, sync
 from tests.storage.helpers import (
     add,
@@ -152,4 +152,4 @@ def test_expired_edges_match_their_twins() -> None:
 @pytest.mark.long
 @pytest.mark.timeout(0)
 def test_expired_edges_match_their_twins_on_many_seeds() -> None:
-    assert run_scenarios(lambda seed: Twins(seed).run(), range(100, 1100))["inexact"]
+    assert run_scenarios(lambda seed: Twins(seed).run(), range(100, 100 + long_cases(1000)))["inexact"]

@@ -11,7 +11,7 @@ import pytest
 from crdtsync import kernels
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.plan import DISASTERS_FROM, FEATURES, FEATURES_FROM, Plan, basic, draw
-from tests.lengths import ALL_CASES, cases
+from tests.lengths import ALL_CASES, cases, long_cases
 
 SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else 50  # the pure kernels are many times slower
 CHUNK = 50
@@ -111,7 +111,7 @@ def test_seeds_with_rollbacks_and_restores_pass(first: int) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(100_000, 120_000, 500))
 def test_many_more_seeds_pass(first: int) -> None:
-    for seed in range(first, first + 500):
+    for seed in range(first, first + long_cases(500)):
         verdict = run(seed)
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
 

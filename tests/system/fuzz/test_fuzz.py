@@ -6,13 +6,13 @@ import os
 
 import pytest
 
-from tests.lengths import cases
+from tests.lengths import cases, long_cases
 
 from .campaign import attempt, campaign, load_corpus
 from .targets import TARGETS, Target
 
 COUNT = cases(2_000)
-COUNT_LONG = int(os.environ.get("FUZZ_COUNT", "1000000"))  # per target
+COUNT_LONG = int(os.environ.get("FUZZ_COUNT", long_cases(1_000_000)))  # per target
 
 
 @pytest.mark.parametrize("name", TARGETS)

@@ -6,13 +6,13 @@ import os
 
 import pytest
 
-from tests.lengths import cases
+from tests.lengths import cases, long_cases
 
 from .rules import Rules, last_heard
 from .schedule import run
 
 LONG_FIRST = int(os.environ.get("MODEL_FIRST", "0"))
-LONG_COUNT = int(os.environ.get("MODEL_SEEDS", "10000"))
+LONG_COUNT = int(os.environ.get("MODEL_SEEDS", long_cases(10_000)))
 SEEDS_PER_TEST = 30
 
 

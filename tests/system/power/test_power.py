@@ -10,12 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.lengths import long_cases
+
 from .checker import Checker, cuts, moments
 from .images import Machine
 from .recording import Step, build, record, steps
 
 WRITES = 300  # per recording
-IMAGES_LONG = int(os.environ.get("POWER_IMAGES", "10000"))
+IMAGES_LONG = int(os.environ.get("POWER_IMAGES", long_cases(10_000)))
 DURABILITIES = ("group", "each", "os")
 
 pytestmark = pytest.mark.skipif(shutil.which(os.environ.get("CC", "cc")) is None, reason="no C compiler here")

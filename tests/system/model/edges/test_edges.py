@@ -7,7 +7,7 @@ from dataclasses import fields
 
 import pytest
 
-from tests.lengths import cases
+from tests.lengths import cases, long_cases
 
 from ..world import Violation
 from .replica import Rules
@@ -23,7 +23,7 @@ def test_every_rule_holds():
 @pytest.mark.long
 @pytest.mark.timeout(0)
 def test_every_rule_holds_on_many_schedules():
-    for seed in range(10_000):
+    for seed in range(long_cases(10_000)):
         run(seed)
 
 

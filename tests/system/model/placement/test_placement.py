@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.lengths import long_cases
+
 from ..world import Violation
 from .rules import Rules
 from .schedule import KEYS, World, run
@@ -17,7 +19,7 @@ def test_every_rule_holds():
 @pytest.mark.long
 @pytest.mark.timeout(0)
 def test_every_rule_holds_on_many_schedules():
-    for seed in range(10_000):
+    for seed in range(long_cases(10_000)):
         run(seed)
 
 
