@@ -118,14 +118,15 @@ class Replication:
         return [Gap(f"The table {table} was truncated.", "emptied", table, commit.id) for table in tables]
 
     def _event(self, commit: Commit, change: Recorded) -> Event:
-        """Of the old row it has only the key."""
+        """Of the old row it has only the key, unless that is deferred: such a table needs REPLICA IDENTITY FULL."""
         table, before, after = change.table, change.before, change.after
         old_key = {name: before.get(name) for name in self._keys[table]} if before else {}
-        event = Event(table, deepcopy(after or old_key), deleted=after is None, time=commit.time, own=change.own)
+        is_deferred = table in self._server.deferred_keys
+        data = after or (is_deferred and before) or old_key
+        event = Event(table, deepcopy(data), deleted=after is None, time=commit.time, own=change.own)
         event.type = "delete" if after is None else "update" if before else "insert"
         event.version, event.transaction = change.version, commit.id
         event.shares_key = table in self._with_shared_keys
-        is_deferred = table in self._server.deferred_keys
         if after and any(after.get(name) != value for name, value in old_key.items()):
             event.previous, event.replaces = old_key, not (event.shares_key or is_deferred)
         elif is_deferred and before is None:

@@ -59,7 +59,7 @@ class Renames(base.Tables):
             has_cache=random.random() < 0.3,
             defers_keys=random.random() < 0.6,
             source_flow={"read_only": ["colour"]},
-            **base.draw_settings(random),
+            **base.draw_settings(random, all_columns=False),
         )
         writes = [cls._draw_write(random, layout, number, at) for number, at in enumerate(times(random, WRITES_MIN, 3))]
         choices = [("lost log", system) for system in layout.systems("both") if system != SOURCE]
