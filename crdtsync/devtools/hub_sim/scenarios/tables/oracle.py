@@ -78,7 +78,14 @@ class Oracle:
             if not any(self._causes_of_removal(tag)):
                 raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
         elif lasting := [step for step in deletions if not step.is_undone]:
-            raise Violation(f"returned: {tag} exists, although it was deleted in {lasting[0]}")
+            if not all(self._is_creation_missed_too(deletion) for deletion in lasting):
+                raise Violation(f"returned: {tag} exists, although it was deleted in {lasting[0]}")
+            self._count("excused: a row deleted in a gap returned")
+
+    def _is_creation_missed_too(self, deletion: Step) -> bool:
+        """Limits: "A database deletes a row that the hub has just created there, both are in a gap"."""
+        first = next(step for step in self.steps[deletion.tag] if step.system == deletion.system)
+        return first.by == "hub" and first.missed_at is not None and deletion.missed_at is not None
 
     # -- values
 
