@@ -24,7 +24,7 @@ from msgspec.structs import asdict, replace
 
 from crdtsync.hub.kept import jobs
 from crdtsync.hub.logs import queues, undo_log
-from crdtsync.hub.logs.change_log import ChangeLog, Entry
+from crdtsync.hub.logs.change_log import Change, ChangeLog, Entry
 from crdtsync.hub.logs.undo_log import Counts, Request, Skipped, Step
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.operations import undo_kept
@@ -40,6 +40,7 @@ from crdtsync.hub.operations.undo_kept import KeptRows, is_id
 from crdtsync.hub.operations.undo_notes import notes_on
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.stored import read_merged
+from crdtsync.hub.spec import STORE
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
@@ -224,7 +225,8 @@ def plan(store: State, selection: Selection, *, as_of: float = math.inf) -> Iter
         db.executescript(SCHEMA)
         made = Plan(store, hub, selection, db)
         for entity in entities:
-            made.add_entity(entity, _entries(log, entity, selection, since, key), as_of)
+            locations = {part for parts in Fields(hub.entity(entity), None).totals.values() for part in parts}
+            made.add_entity(entity, _entries(log, entity, selection, since, key, locations), as_of)
         made.add_kept(as_of)
         if is_id(selection.change) and not made.kept.selected:
             hint = f"`crdtsync hub history` lists the ids. They may also have expired: {RETENTION_HINT}"
@@ -251,17 +253,30 @@ def _scope(store: State, hub: Description, log: ChangeLog, selection: Selection)
     return entities, entry.committed, entry.change.key
 
 
-def _entries(log: ChangeLog, entity: str, selection: Selection, since: float, key: str) -> Iterator[tuple[Entry, bool]]:
+def _entries(
+    log: ChangeLog, entity: str, selection: Selection, since: float, key: str, locations: set[str]
+) -> Iterator[tuple[Entry, bool]]:
     """(change, whether it is selected).  Of one record, it reads only the pages that have a key of that."""
     spans = log.spans(entity, selection.key) if selection.key else []
     keys = {span.key for span in spans} | ({key} if key else set())
+    named = log.entry(selection.change) if key else None
     for entry in log.entries(entity, since=since, mentioning=keys):
         change = entry.change
         if change.kind == "rename" and change.other_key in keys:
             keys.add(change.key)
         if change.kind != "vacate":  # its `rename` stands for both
             is_wanted = not spans or any(span.covers(change) for span in spans)
-            yield entry, is_wanted and selection.matches(entry)
+            is_side = named is not None and _are_one_transfer(named.change, change, locations)
+            yield entry, is_wanted and (replace(selection, change="") if is_side else selection).matches(entry)
+
+
+def _are_one_transfer(one: Change, other: Change, locations: set[str]) -> bool:
+    """Whether one event has moved a record's stock at both locations.  Undoing half of that would change the total."""
+    first, second = one.movement, other.movement
+    if not (first and second and {first.field, second.field} <= locations) or first.is_count or second.is_count:
+        return False
+    is_same = (one.key, one.version, one.correlation) == (other.key, other.version, other.correlation)
+    return is_same and one.system == other.system and (one.system != STORE or first.amount == -second.amount)
 
 
 def _check_reach(store: State, log: ChangeLog, entities: list[str], selection: Selection) -> None:

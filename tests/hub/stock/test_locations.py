@@ -249,6 +249,10 @@ def test_a_running_hub_undoes_a_transfer_and_a_deletion_and_verifies_what_channe
     erp.put("2", "transfers", sku="A", source="c", target="b", amount=5)
     until(lambda: (shop.level("A"), feed.get("A", "n")) == (17, 1))
     take_back(Selection(correlation=history(store, Selection(key="A"))["changes"][0]["correlation"]))
+    for id in "34":  # by the change of either side
+        erp.put(id, "transfers", sku="A", source="c", target="b", amount=5)
+        until(lambda: (shop.level("A"), feed.get("A", "n")) == (17, 1))
+        take_back(Selection(change=history(store, Selection(key="A"))["changes"][int(id) - 3]["id"]))
     running.node.delete("item:A")
     until(lambda: feed.get("A") is None)
     take_back(Selection(change=history(store, Selection(key="A"))["changes"][0]["id"]))
