@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from msgspec.structs import astuple, replace
 
+from crdtsync.hub.commerce.orders.elements import ElementMapper
+from crdtsync.hub.commerce.orders.stage import has_missed
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
@@ -54,6 +57,14 @@ def _side_of(route: Route, routes: list[Route]) -> Side:
     """`route` is an inbound flow, or an outbound flow whose records are not read."""
     if not route.flow.inbound:
         return Target(route, route)
+    lists = [
+        each.mapper
+        for each in routes
+        if each.flow.each and each.flow.link == route.flow.link and not (each.flow.dry_run or each.traits.gives_way)
+        if isinstance(each.mapper, ElementMapper) and not each.flow.transform  # which may add the present time
+    ]
+    if lists:
+        return DocumentSide(route, lists)
     writers = (
         other for other in routes if other.two_way and other.link_prefix == route.link_prefix and other.flow.outbound
     )
@@ -227,6 +238,32 @@ class Side:
             return "Invalid records have to be corrected in the system."
         remedy = "Forget them again." if self.writer else "Erase them there."
         return f"The system has records that were forgotten. {remedy}" if merged.erased else ""
+
+
+class DocumentSide(Side):
+    """Documents whose lists are records too.  A document also differs if only one of its elements does."""
+
+    def __init__(self, route: Route, lists: list[ElementMapper]) -> None:
+        super().__init__(route, None)
+        self._lists = lists
+        self._missed: dict[str, list[str]] = {}  # by key, the entities of such elements, as of its last comparison
+
+    def not_plainly_equal(self, store: State, records: Records) -> Records:
+        work = Work(store)
+        for key, event in records:
+            self._missed.pop(key, None)
+            with suppress(Invalid):  # then it is in quarantine
+                missed = [each.flow.entity for each in self._lists if has_missed(work, each, self.flow, key, event)]
+                self._missed |= {key: missed} if missed and self.values(event) is not None else {}
+        return records
+
+    def differences(self, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
+        lists = self._missed.get(key, ()) if merged.exists else ()
+        missed = [Difference("differing", entity, "other records", "those last read") for entity in lists]
+        return super().differences(key, event, merged, link) + missed
+
+    def is_news(self, key: str, event: Event, link: Link) -> bool:
+        return key in self._missed or super().is_news(key, event, link)
 
 
 class Target(Side):

@@ -143,6 +143,11 @@ def test_one_backfill_reads_the_lists_too_and_verification_repairs_them(hub, sys
     assert report["flow"] == "till.receipt.receipts"
     assert items(running.node) == {"s0": 1, "s2": 1}
 
+    till.records["receipts", 0]["items"] = [{"position": 1, "sku": "s0", "quantity": 7}]  # and nothing else of it
+    till.records["receipts", 2]["items"] = []
+    (report,) = verify.verify(running.pipeline.state)
+    assert (items(running.node), report["drift"]) == ({"s0": 7}, 0)
+
 
 @pytest.mark.parametrize("header", [HEADER, ""])
 def test_documents_that_arrive_by_http(hub, header):

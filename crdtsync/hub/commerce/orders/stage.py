@@ -42,8 +42,9 @@ class _Records(NamedTuple):
     is_complete: bool
 
 
-class _Refused(Exception):
+class _Refused(Invalid):
     def __init__(self, flow: Flow, error: Invalid) -> None:
+        super().__init__(str(error))
         self.flow, self.error = flow, error
 
 
@@ -236,6 +237,17 @@ def _changes(document: Document, arrival: Arrival, flow: Flow, records: _Records
     kept = {} if records.is_complete and flow.deletes else dict.fromkeys(listed.digests, "")
     document.lists[flow.entity] = Listed(version, kept | digests)
     return readings
+
+
+def has_missed(work: Work, mapper: ElementMapper, header: Flow, key: str, event: Event) -> bool:
+    """Whether a document that was just read has other elements than the hub has taken.  Raises Invalid."""
+    document = work.cached(document_row(header, key), decode_document)
+    if document is None or (event.version is not None and event.version < document.version):
+        return False
+    records, known = _records(mapper, event.data), document.lists.get(mapper.flow.entity, Listed()).digests
+    if any(known.get(key) not in ("", digest_of(values)) for key, values in records.values.items()):
+        return True
+    return records.is_complete and any(digest and key not in records.values for key, digest in known.items())
 
 
 def _records(mapper: ElementMapper, data: dict[str, Any]) -> _Records:
