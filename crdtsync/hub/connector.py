@@ -297,6 +297,7 @@ class Connector:
     serves_partitions: ClassVar[bool] = False  # several processes may scan and write one flow, each for other keys
     has_json_null: ClassVar[bool] = False  # it tells JSON's null from NULL; see `crdtsync.hub.kit.json_null`
     is_shop: ClassVar[bool] = False  # it has the resources of the order cycle; see docs/guide/hub-orders.md
+    overwrites_levels: ClassVar[bool] = False  # without compare-and-set, so a write can erase a sale of that moment
     keeps_only_copies: ClassVar[bool] = False  # like a cache or an index: nobody adds to the records that it gets
 
     # Returns the position of the system's stream as the hub has stored it, or None.  The hub sets it on each instance.

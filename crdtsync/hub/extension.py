@@ -39,6 +39,7 @@ class Traits(NamedTuple):
     gives_way: bool  # of equal edits, those of the other flows win
     is_read_first: bool  # its backfill comes before the others of its system
     scans_after_log: bool  # the system's log has to bring a row before a backfill does
+    overwrites_levels: bool  # see `Connector`
 
 
 class Reader(Protocol):
@@ -102,11 +103,11 @@ class Extension:
     mapper: Callable[[HubConfig, Flow, Mapping[str, Fields], State | None], Mapper]  # the `Fields` are by entity
     reader: Callable[[HubConfig, Route, Sequence[Route]], Reader | None]  # None: the flow reads records
     page_reader: Callable[[HubConfig, Sequence[Route], Mapping[str, Reader]], PageReader]  # for a system's routes
-    record_follower: Callable[[HubConfig], RecordFollower]
+    record_follower: Callable[[HubConfig, Mapping[str, Route]], RecordFollower]
     follow_rename: Callable[[Work, Route, Record, Record], None]  # a link has moved from one record to the other
     posted_at: Callable[[Any], float]  # of a row under `state.DOCUMENTS`, for retention
     # -- from a record to a write.  `FlowParts` in `outbound/delivery.py` has the rest
-    level_planner: Callable[[HubConfig, Route], LevelPlanner]
+    level_planner: Callable[[Route], LevelPlanner]
     # -- local ids
     paired_entities: Callable[[HubConfig], set[str]]  # whose tables need pairs even if they are only read
     row_matchers: Callable[[HubConfig, State], dict[str, Callable[[Pairs], RowMatcher]]]  # by entity

@@ -13,6 +13,7 @@ from crdtsync.hub.commerce.stock.counts import CountReader
 from crdtsync.hub.commerce.stock.movements import MovementReader
 from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.routes import Route
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.extension import Reader, Traits
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
@@ -72,6 +73,7 @@ def traits_of(config: HubConfig, flow: Flow) -> Traits:
         is_read_first=flow.inbound and flow.resource == "customers" and has_shop_ids,
         # Only the log tells a new shipment from an old one.
         scans_after_log=shops.reads_actions(config, flow),
+        overwrites_levels=connector_class(config.systems[flow.system].type).overwrites_levels,
     )
 
 

@@ -78,7 +78,7 @@ class Pipeline:
         by_entity: dict[str, list[Route]] = {entity: [] for entity in config.entities}
         for route in self.routes.values():
             by_entity[route.flow.entity].append(route)
-        self._follower = config.extension.record_follower(config)
+        self._follower = config.extension.record_follower(config, self.routes)
         self.layouts = Layouts(self.state, config, by_entity, self._follower.entities, self.lock)
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
         self._forks = Forks(self.state, self.copies, self.mergers)

@@ -72,7 +72,8 @@ class DoubtedCounts:
             f"The log of {flow.system} has a gap, so the hub cannot tell whether somebody has counted {edit.value:,} "
             f"there (side {flow.system}), or whether the hub has written that itself (the other side)."
         )
-        row = level_conflicts.new_row(record, flow, name, self._level_then(work, record, name, edit), edit.value, cause)
+        ours = self._level_then(work, record, name, edit)
+        row = level_conflicts.new_row(record, flow.system, name, flow.fields[name], ours, edit.value, cause)
         row["sides"][0]["time"], row["link"] = edit.time, edit.link
         self._conflicts.add(record, doubt_name(name, edit.link), row, edit.time)
         log.warning("%s: %s Decide with: crdtsync hub conflicts show %s", record.name, cause, row["id"])

@@ -13,6 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.edit import INITIAL, NEVER, TICK, UNKNOWN
 from crdtsync.hub.logs.change_log import Movement
 from crdtsync.hub.mapping.fields import Fields
+from crdtsync.hub.merge import tied_movements
 from crdtsync.hub.merge.candidates import set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.doubted_counts import DoubtedCounts
@@ -82,6 +83,8 @@ class Ledgers:
             return []
         self.publish(record, name, level)
         self._doubted.review(work, record, name, doubted)
+        is_new_count = any(movement.is_count for _, movement in moves)
+        tied_movements.review(self._conflicts, record, name, self._specs[name], ledger, is_counted=is_new_count)
         return [] if previous is None else self._level_changes(name, previous, moves)
 
     def _note_posted_count(self, record: Record, name: str, ledger: Ledger, *, has_moved: bool) -> None:

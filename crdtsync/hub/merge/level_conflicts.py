@@ -10,17 +10,19 @@ from typing import Any
 
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spec import STORE, Flow
+from crdtsync.hub.spec import STORE, Field
 from crdtsync.hub.store import state
 
 KIND = "unexplained"
 Row = dict[str, Any]
 
 
-def new_row(record: Record, flow: Flow, name: str, ours: int, theirs: int, cause: str, id: str = "") -> Row:
+def new_row(
+    record: Record, system: str, name: str, field: Field, ours: int, theirs: int, cause: str, id: str = ""
+) -> Row:
     """An open conflict, by default with a random id.  Its first side is the system's, and its second the hub's."""
-    id, now, field = (id or state.digest(record.clock.unique_id()))[:12], record.clock.time(), flow.fields[name]
-    sides = [(flow.system, theirs), (STORE if flow.system == "hub" else "hub", ours)]
+    id, now = (id or state.digest(record.clock.unique_id()))[:12], record.clock.time()
+    sides = [(system, theirs), (STORE if system == "hub" else "hub", ours)]
     return {
         "id": id, "entity": record.entity, "key": record.key, "field": name, "kind": KIND, "policy": "ledger",
         "sides": [{"system": system, "value": value, "time": now} for system, value in sides], "value": ours,

@@ -30,7 +30,7 @@ class TwoWay:
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled = SettledWrites(route)
-        self.levels = route.extension.level_planner(pipeline.config, route)
+        self.levels = route.extension.level_planner(route)
         self.failures = Failures(pipeline, route)
 
     # -- plan

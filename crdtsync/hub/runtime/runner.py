@@ -104,7 +104,7 @@ class Hub:
         self.pipeline.layouts.stop_merging()
         reconfiguration.check(self.pipeline)
         store_origins(config, self.pipeline.state)
-        note_starts(config, self.pipeline.state)
+        note_starts(self.pipeline)
         expect_witnesses(self.pipeline)
         self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}

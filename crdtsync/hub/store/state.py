@@ -67,6 +67,7 @@ IDS = ROOT + "ids/"  # + entity: the `Origins` of its keys, if it has local ids
 PEOPLE = ROOT + "people/"  # + entity/: which record a shop's customer is; see `commerce/customers/people.py`
 LISTS = ROOT + "lists/"  # + digest of link and document: the elements that it had last
 LINES = ROOT + "lines/"  # + digest of entity, field and shipment/key: a line that the shipment has or had
+PASSED = ROOT + "passed/"  # + digest of flow and key: the record has stopped matching the `where` of its action
 ACTIONS = ROOT + "actions/"  # + flow: when it began to ship, cancel or write notes
 GENERATED = ROOT + "generated/"  # + digest of entity and link: whether the table generates its key
 PARTITIONS = ROOT + "partitions/"  # + entity: the number of partitions among which its records are divided

@@ -162,6 +162,45 @@ def test_where_holds_a_shipment_back_until_it_is_complete(start, erp, woo):
     assert letters(running) == []
 
 
+def test_a_shipment_that_matched_only_while_the_hub_was_stopped_waits_for_a_person(start, erp, woo):
+    where = (LINES, LINES + "where = \"carrier == 'DHL'\"\n")
+    running = start({"woo": woo}, where)
+    sale = woo.sell({"A": 5})
+    order = erp.await_order({"A": 5})
+    erp.ship(order, "sent", {"A": 1})
+    eventually(lambda: shipped(woo, sale), [("sent", {"A": 1})])
+    running.stop()
+    erp.ship(order, "missed", {"A": 2})
+    erp("UPDATE shipments SET carrier = 'delivered'")
+
+    running = start({"woo": woo}, where)
+    eventually(lambda: ["only for a while" in reason for reason in reasons(running)], [True])
+    replay(running.pipeline.state, [letters(running)[0]["id"]], wait=60)
+    assert (shipped(woo, sale), letters(running)) == ([("missed", {"A": 2}), ("sent", {"A": 1})], [])
+
+
+def test_a_flow_that_gets_another_name_sends_its_backlog_and_nothing_else(start, erp, woo):
+    running = start({"woo": woo}, (WAY_BACK, ""))
+    sale = woo.sell({"A": 9})
+    order = erp.await_order({"A": 9})
+    erp.ship(order, "old", {"A": 1})
+    eventually(lambda: len(list(running.node.keys("shipment:"))), 1)
+    running.stop()
+    running = start({"woo": woo})
+    erp.ship(order, "sent", {"A": 2})
+    eventually(lambda: shipped(woo, sale), [("sent", {"A": 2})])
+    actions.pause(running.pipeline.state, "woo.shipment.shipments")
+    eventually(lambda: running.workers()["out/woo.shipment.shipments"]["state"], "paused")
+    erp.ship(order, "unsent", {"A": 3})
+    eventually(lambda: len(list(running.node.keys("shipment:"))), 3)
+    running.stop()
+
+    running = start({"woo": woo}, (LINES, LINES + 'name = "parcels"\n'))
+    eventually(lambda: shipped(woo, sale), [("sent", {"A": 2}), ("unsent", {"A": 3})])
+    await_deliveries(erp, woo, 1)
+    assert (len(shipped(woo, sale)), letters(running)) == (2, [])
+
+
 @pytest.mark.long
 def test_a_transaction_of_many_pages_ships_no_part_of_a_shipment(start, erp, woo):
     running = start({"woo": woo})

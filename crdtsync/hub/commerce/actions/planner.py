@@ -7,6 +7,7 @@
 | that only edits in a shop have caused                  | not sent, since it has happened there already |
 | whose cause is an undo, or a later backfill or repair  | a dead letter, which a replay sends           |
 | that was sent as it is                                 | not sent again, even on request               |
+| that has stopped matching before it could be sent      | a dead letter, which a replay sends           |
 | that is deleted, or stops matching                     | left as it is in the shop                     |
 """
 
@@ -24,6 +25,7 @@ from crdtsync.hub.core.pages import Invalid, Item, Plan, chunks
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import EXISTS, NEVER
+from crdtsync.hub.logs.dead_letters import delivery_id
 from crdtsync.hub.merge.policies import RESOLUTION
 from crdtsync.hub.outbound.delivery import Postponed
 from crdtsync.hub.outbound.items import item_for
@@ -41,6 +43,7 @@ HELD = "held"  # it may be old, so only a replay sends it, also after an edit
 REVERSED = "reversed"  # in the shop, as when staff open a cancelled order again
 
 REPLAY = "If the shop should get it, send it with `crdtsync hub dlq replay`. Otherwise drop this letter."
+MISSED = f"This record matched the flow's `where` only for a while, during which the hub could not send it. {REPLAY}"
 
 
 class ActionPlanner(OneWay):
@@ -72,6 +75,8 @@ class ActionPlanner(OneWay):
         store, prefix, count = self._pipeline.state, state.merged_prefix(self._flow.entity), 0
         for items in chunks(store.bucket.items(prefix)):
             records = {item.key.removeprefix(prefix): read_merged(item.value) for item in items}
+            if self.start.former_name:
+                self._take_over_marks(list(records))
             old = [key for key, record in records.items() if self._is_old(key, record)]
             with store.bucket.batch():
                 for key in old:
@@ -80,6 +85,14 @@ class ActionPlanner(OneWay):
             yield
         if count:
             log.info("%s leaves out the records from before its first start (records: %d)", self._flow.name, count)
+
+    def _take_over_marks(self, keys: list[str]) -> None:
+        with self._pipeline.state.bucket.batch():
+            for key in keys:
+                for prefix in (state.SENT, state.PASSED):
+                    if (mark := self._rows.get(row := prefix + state.digest(self.start.former_name, key))) is not None:
+                        self._rows.put(prefix + state.digest(self._flow.name, key), mark)
+                        self._rows.delete(row)
 
     def _is_old(self, key: str, record: Merged) -> bool:
         if not self.start.is_surely_old(self._cause(record).time) or self._rows.get(self._sent_key(key)) is not None:
@@ -135,7 +148,8 @@ class ActionPlanner(OneWay):
             if sent not in (None, REVERSED) and record.exists and not self._matches(record):
                 work.late[self._sent_key(key)] = None if sent in (OLD, HELD, IN_DOUBT) else REVERSED
             return None
-        if sent == OLD or not self._matches(record):
+        has_passed = not self._matches(record)
+        if sent == OLD or (has_passed and not self._was_missed(work, key, record, sent)):
             return None
         if sent == REVERSED:
             raise Invalid(
@@ -146,6 +160,8 @@ class ActionPlanner(OneWay):
         item = item_for(self._mapper, key, record, values, values)
         if item is None or force:
             return item
+        if has_passed:
+            raise Invalid(MISSED)
         if sent == HELD or (sent is None and self.start.is_after(cause.time)):  # as is all that a backfill finds
             work.late[self._sent_key(key)] = HELD
             raise Invalid(
@@ -155,6 +171,17 @@ class ActionPlanner(OneWay):
         if cause.system == RESOLUTION and sent in (None, IN_DOUBT):
             raise Invalid(f"This comes from an undo or a resolved conflict, and cannot be taken back. {REPLAY}")
         return item
+
+    def _was_missed(self, work: Work, key: str, record: Merged, sent: str | None) -> bool:
+        """Whether a record that does not match has done so unsent.  A person may have answered a letter that way."""
+        row = state.PASSED + state.digest(self._flow.name, key)
+        if not record.exists or record.withdrawn or work.get(row) is None:
+            return False
+        letter = work.get(state.DEAD_LETTERS + delivery_id(self._flow, key))
+        if sent in (None, IN_DOUBT) and (letter is None or letter["reason"] == MISSED):
+            return True
+        work.late[row] = None
+        return False
 
     def _is_news(self, work: Work, item: Item) -> bool:
         """Also gives the item its digest and its id."""

@@ -5,12 +5,13 @@ from __future__ import annotations
 from contextlib import closing
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from crdtsync.hub.commerce.shops import is_action, sources_of
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -19,7 +20,15 @@ class Start(Struct, array_like=True):
     time: float
     dry_run: bool
     last_run: float  # when a hub last ran without the flow.  Nobody may have dealt with what was entered since
-    prepared: str = ""  # the fingerprint with which the flow has set its old records aside
+    prepared: str = ""  # the fingerprint with which the flow has set its old records aside; see `renamed`
+
+    def renamed(self, former: str) -> Start:
+        """Until it is prepared again, it names the flow whose marks of what was sent are to be taken over."""
+        return replace(self, prepared=self.prepared if self.former_name else f"{self.prepared}/{former}")
+
+    @property
+    def former_name(self) -> str:
+        return self.prepared.partition("/")[2]
 
     def is_after(self, edited: float) -> bool:
         return _is_before(edited, self.time)
@@ -33,16 +42,24 @@ def _is_before(edited: float, moment: float) -> bool:
     return edited < (moment // 1 if edited % 1 == 0 else moment)
 
 
-def note_starts(config: HubConfig, store: State) -> None:
-    """Call it before any system is read.  A flow starts again after its removal, and when it ends a dry run."""
+def note_starts(pipeline: Pipeline) -> None:
+    """Call it before any system is read.  A flow starts again after its removal, and when it ends a dry run.
+
+    One that has only got another name goes on, or its backlog would pass for old.
+    """
+    config, store = pipeline.config, pipeline.state
     flows = {flow.name: flow for flow in config.flows if is_action(config, flow)}
     stored = {name: Start(*row) for name, row in store.rows.items(state.ACTIONS)}
-    store.rows.delete_all([state.ACTIONS + name for name in stored if name not in flows])
+    removed = {
+        each.prepared.partition("/")[0]: each.renamed(name) for name, each in stored.items() if name not in flows
+    }
     now = store.clock.time()
     last_run = max((min(beat["time"], now) for _, beat in store.rows.items(state.HEARTBEATS)), default=now)
     for name, flow in flows.items():
         if name not in stored or stored[name].dry_run != flow.dry_run:
-            store.rows.put(state.ACTIONS + name, Start(now, flow.dry_run, last_run))
+            former = removed.pop(pipeline.routes[name].fingerprint, None)
+            store.rows.put(state.ACTIONS + name, former or Start(now, flow.dry_run, last_run))
+    store.rows.delete_all([state.ACTIONS + name for name in stored if name not in flows])
 
 
 def start_of(store: State, flow: Flow) -> Start:

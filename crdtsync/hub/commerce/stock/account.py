@@ -17,7 +17,10 @@ from typing import Any, Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.commerce.stock.documents import AMOUNT_MAX
+
 DIFFERENCES_MAX = 16
+WRITES_MAX = 32  # whose times are kept
 ESTIMATES = 3  # that a product which never rests needs for a verdict
 ESTIMATES_MAX = 10  # where each of them may be due to an order that was cancelled before it was read
 DOUBT_SECONDS = 900  # for which a doubt lasts on a product that never rests
@@ -56,6 +59,14 @@ class Doubt(Struct, array_like=True, gc=False):
     stirred: float  # when the account last changed.  Until that is past, a sale may hide the difference
 
 
+class Suspicion(Struct, array_like=True, gc=False):
+    """Why a difference may be other than it seems, so that only a person can judge it."""
+
+    reason: Literal["erased", "unknown order"]
+    since: float
+    most: int  # the largest difference that it explains
+
+
 class Lasting(NamedTuple):
     """A difference that has outlasted the wait."""
 
@@ -86,6 +97,8 @@ class Account(Struct, array_like=True):
     hidden_until: float = 0  # an order that was read without any units may have held some until then
     counted_at: float = 0  # the time of the ledger's latest count
     lacks_count: bool = False  # the hub has yet to write that count to the shop
+    written_at: list[int] = []  # the shop's seconds of the last writes that may have erased a sale
+    suspicion: Suspicion | None = None
 
     @property
     def unexplained(self) -> int:
@@ -207,6 +220,15 @@ class Account(Struct, array_like=True):
         """The shop may differ by this amount through the hub's own doing.  That is never booked as an adjustment."""
         lowest, highest = (self.doubt.lowest, self.doubt.highest) if self.doubt else (0, 0)
         self.doubt = Doubt(lowest + min(amount, 0), highest + max(amount, 0), now, now)
+
+    def suspect(self, reason: Literal["erased", "unknown order"], units: int, now: float) -> None:
+        earlier = self.suspicion.most if self.suspicion and now < self.suspicion.since + DOUBT_SECONDS else 0
+        self.suspicion = Suspicion(reason, now, min(earlier + units, AMOUNT_MAX))
+
+    def suspicion_about(self, lasting: Lasting) -> str:
+        found = self.suspicion
+        is_near = found is not None and lasting.seen < found.since + DOUBT_SECONDS
+        return found.reason if found and is_near and abs(lasting.amount) <= found.most else ""
 
     def _is_doubtful(self, amount: int, seen: float, until: float) -> bool:
         """For an amount that has lasted.  What it matches of the doubt is used up."""

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from crdtsync.hub.commerce.stock.account import SECOND, Account
+from crdtsync.hub.commerce.stock.documents import AMOUNT_MAX
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.ledger_reads import is_counted
@@ -21,6 +22,7 @@ from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import State, accounts_prefix
 
 SETTLING_SECONDS = 3  # after its time, a level that is read has stopped changing under that time
+WRITE_SECONDS = 2  # before its answer, in which a write has read the level that it replaces
 
 ByField = dict[str, Account]
 _decode = codec.decoder(ByField)
@@ -112,9 +114,22 @@ class Accounts:
     def book(self, work: Work, record: Record, name: str, amount: int, since: float, at: float) -> dict[str, ByField]:
         """See `Account.book`.  Returns the row, if it has changed.  The caller writes it."""
         accounts = self.follow(work, record)
-        if name in accounts and accounts[name].book(amount, since, at, work.clock.time()):
-            return {self.row_key(record): accounts}
-        return {}
+        if name not in accounts or not (account := accounts[name]).book(amount, since, at, work.clock.time()):
+            return {}
+        if self._route.traits.overwrites_levels:
+            intent = work.link(record, self._route.link_prefix).intent
+            if (intent and name in intent.values) or any(
+                -WRITE_SECONDS <= at - each < 1 for each in account.written_at
+            ):
+                account.suspect("erased", abs(amount), work.clock.time())
+        return {self.row_key(record): accounts}
+
+    def note_unknown_order(self, work: Work, record: Record, placed_at: float) -> None:
+        """The hub first sees an order as it changes.  If it is an old one, nobody knows where it had its goods."""
+        for account in self.of(work, record).values():
+            if placed_at < account.opened_from:
+                account.suspect("unknown order", AMOUNT_MAX, work.clock.time())
+                self.save(work, record)
 
     def note_empty_line(self, work: Work, record: Record, at: float) -> None:
         """An order that has changed at this time takes none of the record's stock, but may have until then."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from crdtsync.hub.commerce.stock.account import Account
+from crdtsync.hub.commerce.stock.account import WRITES_MAX, Account
 from crdtsync.hub.commerce.stock.accounts import Accounts, ByField, basis_of
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
@@ -15,13 +15,12 @@ from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.ledger_reads import counted_at, is_counted, level_at_count, level_of
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spec import HubConfig
 
 
 class LevelWrites:
     """Only the flow's own thread uses it."""
 
-    def __init__(self, config: HubConfig, route: Route) -> None:
+    def __init__(self, route: Route) -> None:
         self._route, self.accounts = route, Accounts(route)
         self.waiting: dict[str, float] = {}  # by key, since when a record has something to judge
         self.disputed: dict[str, list[str]] = {}  # by key, the ids of a record's open conflicts
@@ -91,6 +90,9 @@ class LevelWrites:
             if name in accounts and type(known) is int and not intent.creates:
                 _note_write(accounts[name], intent, result, sent - known, None if found is None else found - known, now)
                 accounts[name].basis = basis_of(record, link, name)
+                if self._route.traits.overwrites_levels:
+                    second = int((result.event and result.event.time) or now)
+                    accounts[name].written_at = [*accounts[name].written_at[1 - WRITES_MAX :], second]
             elif result.status == "ok" and not intent.failed and found == sent:
                 accounts[name] = Account(sent, basis_of(record, link, name), math.floor(link.synced), 0)
             self.accounts.save(work, record)

@@ -92,6 +92,8 @@ class MovementReader:
             if arrival.version == posted.version:
                 self._read_again_if_different(work, document, posted, arrival)
             return reading.finding("unchanged")
+        if posted is None and self._spec.location and not (flow.backfill or arrival.origin.baseline):
+            self._note_unknown_order(work, document)
         records = self._post(work, row_key, document, posted, arrival)
         return reading.finding("applied" if records else "unchanged", records)
 
@@ -132,6 +134,12 @@ class MovementReader:
             changed_at = work.clock.time() if self._spec.at else math.inf
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values())).row()
         return list(dict.fromkeys(revision.record.name for revision in revisions))
+
+    def _note_unknown_order(self, work: Work, document: Document) -> None:
+        for accounts in (each for _, each in self._accounts if each.are_kept(work)):
+            for line in document.lines:
+                if key := self._records.holder(work, line) or line.key:
+                    accounts.note_unknown_order(work, work.record(self._flow.entity, key), document.time)
 
     def _note_empty_line(self, work: Work, line: PostedLine, at: Time) -> None:
         """It may have been sold and cancelled since the hub last looked."""

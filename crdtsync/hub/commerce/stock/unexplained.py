@@ -15,8 +15,10 @@ from crdtsync.hub.commerce.stock.levels import LevelWrites
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.identity.restores import is_before_recovery
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.kit.connector_faults import check_events
+from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.event_log import Entry
 from crdtsync.hub.mapping.offers import allocate
 from crdtsync.hub.merge import level_conflicts
@@ -29,12 +31,18 @@ from crdtsync.hub.store import codec, state
 log = logging.getLogger("crdtsync.hub")
 
 JUDGED_AT_ONCE = 100
+TAKEOVER_SECONDS = 60  # in which a successor reads the levels that the last node may have written
 AFTER_COUNT = 0.001  # s
 COUNTED_AS = {"correct": "corrected", "adjust": "adjusted", "conflict": "disputed"}  # in logs and metrics
 CONSEQUENCES = {
     "correct": "The hub corrects the level there.",
     "adjust": "The hub books that as an adjustment.",
     "conflict": "It stays there until a person decides.",
+}
+QUESTIONS = {
+    "erased": "A write of the hub may have erased a sale of the same moment there. ",
+    "unknown order": "An order from before the hub's start has changed, and may have moved to another location. ",
+    "lost write": "The hub may have written that itself, before its node failed or its state was restored. ",
 }
 
 Row = dict[str, Any]
@@ -48,6 +56,9 @@ class Judge:
         self._levels, self._accounts = levels, levels.accounts
         chosen = {route.flow.unexplained, route.reading.flow.unexplained} - {"correct"}
         self._policy: Outcome = chosen.pop() if chosen else "correct"
+        others = heartbeats.standbys(pipeline.state, pipeline.config.systems[route.flow.system])
+        has_failed = any(route.flow.system in beat["roles"] and not beat["stopped"] for beat in others)
+        self._unsure_until = pipeline.clock.time() + TAKEOVER_SECONDS if has_failed else 0
         self._has_loaded = False
         self._reports: list[tuple[Outcome, Row]] = []  # of the unit of work at hand
 
@@ -113,7 +124,9 @@ class Judge:
         lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers), self._pipeline.clock.time())
         if lasting is None or offer.level_in(record.merged.values) is None:
             return
-        outcome, target = self._outcome(account, lasting), self._target(work, record, name)
+        question = self._question(account, lasting)
+        outcome: Outcome = "conflict" if question else self._outcome(account, lasting)
+        target = self._target(work, record, name)
         kept = 0 if outcome == "correct" else lasting.uncounted
         if (corrected := lasting.amount - kept) and account.level != target:
             self._log(work, record, name, "correct", corrected, _hint(lasting))
@@ -125,12 +138,20 @@ class Judge:
             self._adjust(work, record, name, kept, lasting.at, self._flow.system, row)
         elif kept:
             account.dispute(kept)
-            self._open_conflict(work, record, name, account)
+            self._open_conflict(work, record, name, account, question)
         if kept or not account.conflict:
             amount = kept or lasting.amount
             account.verdict = Verdict(
                 outcome if kept else "correct", amount, lasting.seen, lasting.at, self._pipeline.clock.time()
             )
+
+    def _question(self, account: Account, lasting: Lasting) -> str:
+        """Why a person has to decide whatever the flow says, if so.  The hub's own doing must not be booked."""
+        reason = "" if lasting.is_late else account.suspicion_about(lasting)
+        if reason != "unknown order" and (lasting.is_late or self._outcome(account, lasting) != "adjust"):
+            return ""
+        is_unsure = lasting.at < self._unsure_until or is_before_recovery(self._pipeline.state.rows, lasting.at)
+        return QUESTIONS.get(reason or ("lost write" if is_unsure else ""), "")
 
     def _outcome(self, account: Account, lasting: Lasting) -> Outcome:
         if lasting.is_late and account.verdict is not None:
@@ -162,11 +183,11 @@ class Judge:
 
     # -- conflicts
 
-    def _open_conflict(self, work: Work, record: Record, name: str, account: Account) -> None:
+    def _open_conflict(self, work: Work, record: Record, name: str, account: Account, hint: str = "") -> None:
         """A conflict's sides never change, so that a person decides about the amount that they have seen."""
         if account.conflict:
             record.rows |= lapsed_conflict(work, account.conflict, "The difference has changed.")
-        row = self._log(work, record, name, "conflict", account.disputed) if account.disputed else {"id": ""}
+        row = self._log(work, record, name, "conflict", account.disputed, hint) if account.disputed else {"id": ""}
         account.conflict = row["id"]
 
     def _review_conflict(self, work: Work, record: Record, name: str, account: Account) -> None:
@@ -200,7 +221,7 @@ class Judge:
         system, target = self._flow.system, self._target(work, record, name)
         size = f"{abs(amount):,} {'higher' if amount > 0 else 'lower'}"
         cause = f"The level in {system} is {size} than its orders and the ledger explain. {hint}{CONSEQUENCES[outcome]}"
-        row = level_conflicts.new_row(record, self._flow, name, target, target + amount, cause, id)
+        row = level_conflicts.new_row(record, system, name, self._flow.fields[name], target, target + amount, cause, id)
         if outcome == "conflict":
             record.rows[state.OPEN_CONFLICTS + row["id"]] = row
         else:

@@ -1,0 +1,146 @@
+"""Where the hub cannot know what has happened to a stock, it asks a person instead of losing or doubling a sale."""
+
+import dataclasses
+import time
+
+import pytest
+
+from crdtsync.hub.identity.restores import RESTORED
+from crdtsync.hub.store import state
+from tests.hub.stock.shop import Webshop
+from tests.hub.stock.test_locations import FIELDS, MIRROR, WAREHOUSE, levels
+from tests.hub.stock.test_unexplained import stocked  # noqa: F401
+
+
+@pytest.fixture
+def world(request, monkeypatch):
+    """The shop has 50 and books what it cannot explain.  Like WooCommerce, it has no compare-and-set."""
+    monkeypatch.setattr(Webshop, "overwrites_levels", True)
+    world = request.getfixturevalue("stocked")("adjust")
+    world.sleep(1.2 - time.time() % 1)
+    return world
+
+
+def sell_in_whole_seconds(shop, units):
+    order = shop.orders[shop.sell("A", units)]
+    order.data["at"] = shop.webhooks[-1].data["at"] = order.data["at"] // 1
+
+
+def settle(world):
+    for _ in range(3):
+        world.wait()
+
+
+@pytest.mark.parametrize("is_count_read_late", [False, True])
+@pytest.mark.parametrize(("side", "level"), [("later", 78), ("hub", 80)])
+def test_a_sale_in_the_second_of_a_count(world, shop, is_count_read_late, side, level):
+    counted_at = time.time()
+    if not is_count_read_late:
+        world.erp("items", sku="A", stock=80)
+    world.sleep(0.3)
+    sell_in_whole_seconds(shop, 2)
+    world.sync()
+    if is_count_read_late:
+        world.erp("items", sku="A", stock=80, event={"time": counted_at})
+    world.sleep(2)
+    shop.sell("A", 5)
+    settle(world)
+    (conflict,) = world.conflicts()
+    assert "The count of 80 and movements of -2 are from one second" in conflict["cause"]
+    world.resolve(conflict["id"], side=side)
+    settle(world)
+    assert (world.level(), shop.level("A"), world.conflicts()) == (level - 5, level - 5, [])
+
+
+def test_a_sale_that_the_hub_had_before_the_count_is_part_of_it(world, shop):
+    sell_in_whole_seconds(shop, 2)
+    world.sync()
+    world.sleep(0.3)
+    world.erp("items", sku="A", stock=80, event={"time": time.time() + 0.3})
+    assert (world.level(), world.conflicts()) == (80, [])
+
+
+def test_a_count_that_is_dated_at_the_end_of_its_second_and_a_tills_sale(world):
+    """As by MariaDB, if the hub reads its log late."""
+    second = time.time() // 1
+    world.sleep(10)
+    world.erp("items", sku="A", stock=80, event={"time": second + 0.999})
+    world.node.map("item:A").ledger("stock").post("offline", -3, at=second + 0.6)
+    world.merge()
+    (conflict,) = world.conflicts()
+    assert [side["value"] for side in conflict["sides"]] == [77, 80]
+    world.sleep(1)
+    world.erp("items", sku="A", stock=70)
+    assert (world.level(), world.conflicts()) == (70, [])
+
+
+@pytest.mark.parametrize("is_order_first", [False, True])
+def test_a_sale_that_a_write_has_erased_is_not_booked_as_a_gain(world, shop, monkeypatch, is_order_first):
+    write = shop.write
+
+    def sell_and_overwrite(item):
+        monkeypatch.setattr(shop, "write", write)
+        shop.sell("A", 2)
+        if is_order_first:
+            world.channels["shop"].webhooks("orders")
+        return write(dataclasses.replace(item, known={}))
+
+    monkeypatch.setattr(shop, "write", sell_and_overwrite)
+    world.erp("receipts", sku="A", amount=10)
+    world.sync()
+    settle(world)
+    (conflict,) = world.conflicts()
+    assert (world.level(), "may have erased a sale" in conflict["cause"]) == (58, True)
+    world.resolve(conflict["id"], side="hub")
+    assert (world.level(), shop.level("A")) == (58, 58)
+
+
+def test_a_restock_beside_a_sale_that_met_no_write_is_booked(world, shop):
+    shop.sell("A", 2)
+    shop.move("A", 2)
+    settle(world)
+    assert (world.level(), world.conflicts()) == (50, [])
+
+
+@pytest.mark.parametrize("mishap", ["failover", "restore"])
+def test_a_write_that_the_hub_has_forgotten_is_not_booked(world, shop, mishap):
+    shop.move("A", -3)  # by the hub, for a till's sale that its present state lacks
+    world.sleep(5)
+    if mishap == "failover":
+        world.store.rows.put(state.HEARTBEATS + "failed", {"roles": ["shop"], "stopped": False, "time": time.time()})
+    else:
+        world.store.rows.put(RESTORED, time.time())
+    world.restart()
+    settle(world)
+    (conflict,) = world.conflicts()
+    world.node.map("item:A").ledger("stock").post("returned", -3)
+    world.resolve(conflict["id"], side="hub")
+    assert (world.level(), shop.level("A")) == (47, 47)
+
+    shop.move("A", 10)
+    settle(world)
+    assert (world.level(), world.conflicts()) == (57, [])
+
+
+def test_an_order_from_before_the_hub_that_is_moved_to_another_location(start, other):
+    other.add("A", levels={"1": 12, "3": 7})
+    order = other.orders.pop(other.sell("A", 2, "1"))
+    other.take_webhooks("orders")
+    world = start(FIELDS + WAREHOUSE + MIRROR.replace('"adjust"', '"correct"') + "backfill = false\n")
+    world.sleep(5)
+    world.erp("items", sku="A", a=10, b=0, c=7)
+    other.move("A", 0, "1")
+    other.webhooks = other.webhooks[-1:]
+    world.sync()
+    world.sleep(5)
+
+    other.move("A", 2, "1")
+    other.move("A", -2, "3")
+    order.data["lines"][0]["location"] = "3"
+    other.orders["1"] = dataclasses.replace(order, time=time.time())
+    settle(world)
+    conflicts = world.conflicts()
+    assert ["moved to another location" in each["cause"] for each in conflicts] == [True, True]
+    for conflict in conflicts:
+        world.resolve(conflict["id"], side="other")
+    assert (levels(world), other.products["A"].data["levels"]) == ([12, 0, 5, 17], {"1": 12, "3": 5})
