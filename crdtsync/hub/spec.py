@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
+from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal
 
@@ -312,17 +315,28 @@ class HubConfig:
         return self.path.absolute().parent
 
     def flows_of(self, system: str) -> list[Flow]:
-        return [flow for flow in self.flows if flow.system == system]
+        return list(self._flows_by_system.get(system, ()))
+
+    def flows_about(self, entity: str) -> list[Flow]:
+        return list(self._flows_by_entity.get(entity, ()))
+
+    @cached_property
+    def _flows_by_system(self) -> dict[str, list[Flow]]:
+        return _grouped(self.flows, attrgetter("system"))
+
+    @cached_property
+    def _flows_by_entity(self) -> dict[str, list[Flow]]:
+        return _grouped(self.flows, attrgetter("entity"))
 
     def two_way(self, flow: Flow) -> bool:
         """Whether the hub both reads and writes the records that this flow is about."""
-        same = [f for f in self.flows if (f.entity, f.link) == (flow.entity, flow.link) and not f.movements]
+        same = [f for f in self.flows_about(flow.entity) if f.link == flow.link and not f.movements]
         return any(f.inbound for f in same) and any(f.outbound for f in same)
 
     def model_of(self, flow: Flow) -> Flow | None:
         """The flow that reads the table which `table_like` stands for."""
-        readers = (each for each in self.flows_of(flow.table_like) if each.inbound and not each.movements)
-        return next((each for each in readers if each.entity == flow.entity and each.link != flow.link), None)
+        readers = (each for each in self.flows_about(flow.entity) if each.inbound and not each.movements)
+        return next((each for each in readers if each.system == flow.table_like and each.link != flow.link), None)
 
     def where(self, *keys: str | int) -> str:
         """`file:line` of a key, such as ("flows", 2, "map"), or of the nearest table around it."""
@@ -336,3 +350,10 @@ class HubConfig:
         for secret in sorted(self.secrets, key=len, reverse=True):
             text = text.replace(secret, "***")
         return text
+
+
+def _grouped(flows: list[Flow], name_of: Callable[[Flow], str]) -> dict[str, list[Flow]]:
+    groups: dict[str, list[Flow]] = {}
+    for flow in flows:
+        groups.setdefault(name_of(flow), []).append(flow)
+    return groups

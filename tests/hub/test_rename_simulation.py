@@ -144,9 +144,11 @@ class World:
         worker = Worker(pipeline, route.flow.name, print, route.flow.system, [route.flow])
         planner, dues = (
             (TwoWay if route.two_way else OneWay)(pipeline, route),
-            DueRecords(pipeline, route, takes_windows=False),
+            DueRecords(pipeline, route, takes_windows=False, has_run=False),
         )
-        parts = FlowParts(pipeline, route, table, worker, FirstCopy(pipeline, route), planner, dues, False, [], [])
+        parts = FlowParts(
+            pipeline, route, table, worker, FirstCopy(pipeline, route, has_run=False), planner, dues, False, [], []
+        )
         delivery = self.backlogs.enter_context(closing(Delivery(parts)))
         return DeliveryLoop(pipeline, worker, [delivery], Batches(pipeline)), delivery
 

@@ -96,7 +96,7 @@ def reads_buyers(flow: Flow) -> bool:
 
 def reads_actions(config: HubConfig, flow: Flow) -> bool:
     """Whether it reads shipments, cancellations or notes that are records of their own, and not a state of an order."""
-    actions = (each for each in config.flows if each.entity == flow.entity and is_action(config, each))
+    actions = (each for each in config.flows_about(flow.entity) if is_action(config, each))
     return any(not numbering_flows(config, action.system, action.entity) for action in actions)
 
 

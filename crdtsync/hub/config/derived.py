@@ -108,7 +108,7 @@ def _checked_sources(config: HubConfig, entity: Entity) -> set[str]:
 
 
 def _is_only_the_key(config: HubConfig, entity: str, name: str) -> bool:
-    flows = [flow for flow in config.flows if flow.entity == entity and flow.inbound]
+    flows = [flow for flow in config.flows_about(entity) if flow.inbound]
     return bool(flows) and all(name in flow.key_paths and name not in flow.map and not flow.transform for flow in flows)
 
 

@@ -50,7 +50,7 @@ def path_of(config: HubConfig, flow: Flow, name: str) -> str:
     """A flow's expression for a field, or for a column of the key as any flow spells it.  Empty if it has none."""
     if name in flow.map:
         return flow.map[name]
-    for other in (flow, *(other for other in config.flows if other.entity == flow.entity)):
+    for other in (flow, *config.flows_about(flow.entity)):
         columns = [column_of(path) for path in other.key_paths]
         if name in columns and len(columns) == len(flow.key_paths):
             return flow.key_paths[columns.index(name)]
@@ -63,11 +63,11 @@ def column_of(path: str) -> str:
     return parts[0] if len(parts) == 1 else ""
 
 
-def id_columns(config: HubConfig, system: str) -> dict[str, IdColumns]:
-    """By resource, the tables of a system that have any."""
+def id_columns(config: HubConfig, system: str, entity: str = "") -> dict[str, IdColumns]:
+    """By resource, the tables of a system that have any.  With `entity`, only as far as its flows say."""
     tables: dict[str, IdColumns] = {}
-    for flow in config.flows_of(system):
-        if not holds_rows(config, flow):
+    for flow in config.flows_about(entity) if entity else config.flows_of(system):
+        if flow.system != system or not holds_rows(config, flow):
             continue
         table = tables.setdefault(flow.resource, IdColumns(flow))
         table.reader = table.reader or (flow.name if flow.inbound else "")
@@ -92,7 +92,7 @@ def problems(config: HubConfig) -> Findings:
 
 def field_names(config: HubConfig, entity: Entity) -> set[str] | None:
     """The fields and the columns of the key.  None if any column of a table can be a field."""
-    flows = [flow for flow in config.flows if flow.entity == entity.name]
+    flows = config.flows_about(entity.name)
     if not flows or any(not flow.map and (flow.all_columns or not entity.fields) for flow in flows):
         return None
     keys = {column_of(path) for flow in flows for path in flow.key_paths}
@@ -122,7 +122,7 @@ def _match(config: HubConfig, entity: Entity) -> Findings:
     if entity.ids != "local":
         yield keys, '`match` pairs rows that have different ids. Add ids = "local", or remove `match`.'
         return
-    flows = [flow for flow in config.flows if flow.entity == entity.name and holds_rows(config, flow)]
+    flows = [flow for flow in config.flows_about(entity.name) if holds_rows(config, flow)]
     for name in match_fields(entity):
         if names is not None and name not in names:
             yield keys, f"`match` names {name!r}, which is not a field of {entity.name}. Add it, or correct it."

@@ -53,9 +53,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         two_way = config.two_way(flow) and not flow.movements
         reader = readers[flow.entity, flow.link] if two_way else flow
         history = connector.coarse_versions or (two_way and not connector.marks_own_writes)
-        writers = [
-            each for each in config.flows if each.outbound and (each.entity, each.link) == (flow.entity, flow.link)
-        ]
+        writers = [each for each in config.flows_about(flow.entity) if each.outbound and each.link == flow.link]
         writer = writers[0] if two_way else flow
         routes[flow.name] = Route(
             flow=flow,
@@ -93,7 +91,7 @@ def _offers(config: HubConfig, flow: Flow, fields: Fields) -> dict[str, Offer]:
 
 
 def _counted_by_rows(config: HubConfig, entity: str) -> frozenset[str]:
-    fields, specs = config.entities[entity].fields, (flow.movements for flow in config.flows if flow.entity == entity)
+    fields, specs = config.entities[entity].fields, (flow.movements for flow in config.flows_about(entity))
     names = [spec.field for spec in specs if spec and spec.count]
     return frozenset([*names, *(location_field(name, each) for name in names for each in fields[name].locations)])
 

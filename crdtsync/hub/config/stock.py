@@ -42,7 +42,7 @@ def only_ledger(fields: dict[str, Field]) -> str:
 
 def stock_flows(config: HubConfig, flow: Flow) -> tuple[Flow, Flow] | None:
     """The flows that read and write a flow's resource, if that is like a shop: its levels change, and do not count."""
-    same = [f for f in config.flows if (f.entity, f.link) == (flow.entity, flow.link) and not f.movements]
+    same = [f for f in config.flows_about(flow.entity) if f.link == flow.link and not f.movements]
     reader, writer = next((f for f in same if f.inbound), None), next((f for f in same if f.outbound), None)
     connector = connector_class(config.systems[flow.system].type)
     is_exact = connector.marks_own_writes and not connector.coarse_versions
@@ -115,7 +115,7 @@ def _sells_mistakes(config: HubConfig, flow: Flow) -> Iterator[str]:
     elif len(set(chosen)) < len(chosen):
         yield "`from` names a location twice."
     written = set(flow.map or flow.fields) - set(flow.read_only)
-    readers = [f for f in config.flows if f.inbound and (f.entity, f.link) == (flow.entity, flow.link)]
+    readers = [f for f in config.flows_about(flow.entity) if f.inbound and f.link == flow.link]
     if not flow.outbound or written.isdisjoint(ruled_fields(flow, flow.fields)):
         yield f"`sells` belongs in the flow that writes `{name}` to the system."
     elif chosen and name not in written:

@@ -67,7 +67,7 @@ def _recovery(pipeline: Pipeline, entity: str, started: float) -> Iterator[Condi
 
 
 def _readers(pipeline: Pipeline, entity: str) -> list[Flow]:
-    return [flow for flow in pipeline.config.flows if flow.entity == entity and flow.inbound and not flow.dry_run]
+    return [flow for flow in pipeline.config.flows_about(entity) if flow.inbound and not flow.dry_run]
 
 
 def _stream(pipeline: Pipeline, flow: Flow, moment: float) -> Condition:

@@ -42,7 +42,11 @@ def why_writes_wait(pipeline: Pipeline, flow: Flow, *, to_repair: bool = False) 
 
 def _sources_of(pipeline: Pipeline, flow: Flow) -> list[Flow]:
     is_derived = bool(pipeline.config.entities[flow.entity].sql)
-    return [each for each in pipeline.config.flows if each.inbound and (is_derived or each.entity == flow.entity)]
+    return [
+        each
+        for each in (pipeline.config.flows if is_derived else pipeline.config.flows_about(flow.entity))
+        if each.inbound
+    ]
 
 
 def is_before_recovery(rows: Rows, moment: float) -> bool:

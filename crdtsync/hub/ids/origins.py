@@ -33,7 +33,7 @@ def origins_of(config: HubConfig, store: State, entity: str) -> Origins:
 
 
 def _flows_of(config: HubConfig, entity: str, *, has_own_ids: bool) -> list[Flow]:
-    flows = (flow for flow in config.flows if flow.entity == entity)
+    flows = config.flows_about(entity)
     return [flow for flow in flows if config.extension.traits(config, flow).has_own_ids == has_own_ids]
 
 

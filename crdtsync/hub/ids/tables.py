@@ -128,10 +128,12 @@ class Tables:
         """Compare with the first system, those before this one, and any other that is set up already."""
         config, entity = self._config, pairs.flow.entity
         comparison = stack.enter_context(closing(matching.Comparison()))
-        systems = list(dict.fromkeys(flow.system for flow in config.flows if flow.entity == entity))
+        systems = list(dict.fromkeys(flow.system for flow in config.flows_about(entity)))
         first = origins.origins_of(config, self._store, entity).first
         for system in systems:
-            theirs = [each for each in id_columns(config, system).values() if each.id and each.flow.entity == entity]
+            theirs = [
+                each for each in id_columns(config, system, entity).values() if each.id and each.flow.entity == entity
+            ]
             if system == self._system or not (theirs and theirs[0].is_read):
                 continue
             connector = stack.enter_context(closing(connector_with_state(config, system, self._store)))

@@ -46,6 +46,7 @@ class Backfills:
         self._pipeline, self._rows, self._intake, self.can_scan = pipeline, pipeline.state.rows, intake, can_scan
         self.blocked: dict[str, str] = {}  # see `Page.blocked`
         self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
+        self._unfinished = {route.flow.name: route for route in intake.routes}  # as far as is known
 
     def _latest(self, route: Route) -> Backfill | None:
         row = self._rows.get(state.BACKFILLS + route.flow.name)
@@ -80,18 +81,21 @@ class Backfills:
                 latest.complete if latest else "",
             )
             self._rows.put(state.BACKFILLS + route.flow.name, msgspec.structs.asdict(backfill))
+            self._unfinished[route.flow.name] = route
 
     def advance(self, worker: Worker, has_read_until: Callable[[float], bool]) -> Steps[bool]:
         """Start or continue one backfill.  Returns False if none is due.  `has_read_until` is of the stream."""
         waiting = {*self.blocked, *self._intake.gaps.unread}
-        routes = [route for route in self._intake.routes if route.flow.name not in waiting]
+        routes = [route for name, route in list(self._unfinished.items()) if name not in waiting]
         routes.sort(key=lambda route: not route.traits.is_read_first)
         for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):
+            self._unfinished.pop(route.flow.name)  # first, since another thread may start it again
             latest = self._latest(route)
             if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
                 self.restart(route)
                 return True
             if latest is not None and latest.state == "running":
+                self._unfinished[route.flow.name] = route
                 self._tried[route.flow.name] = self._pipeline.clock.monotonic()
                 yield from self._scan(worker, route, latest, has_read_until)
                 return True

@@ -40,7 +40,7 @@ class Brake:
         flow = self.flow = route.flow
         self._config, self._store, self._fingerprint = pipeline.config, pipeline.state, route.fingerprint
         self._partitions = route.share.partitions if route.share else 1
-        readers = [each for each in pipeline.config.flows if each.entity == flow.entity and each.inbound]
+        readers = [each for each in pipeline.config.flows_about(flow.entity) if each.inbound]
         has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
         self._rows_are_records = has_all_records and not (flow.where or flow.transform)
         self.release()

@@ -46,6 +46,7 @@ class Source:
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
         self._system, self.gaps = system, self._intake.gaps
         self._flows = [route.flow for route in self._intake.routes]
+        self._readers = {each.link_prefix: each for each in self._intake.routes if not each.flow.movements}
         self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
         passed_on = partitioned_readers(pipeline.config, system)
         self._pages = self._page_reader(system, methods - {"scan"}, exchange, passed_on)
@@ -138,8 +139,7 @@ class Source:
         return "poll" in self.workers and any(other.movements and other.entity == flow.entity for other in self._flows)
 
     def _reader_of(self, flow: Flow) -> Route:
-        links = self._pipeline.routes[flow.name].link_prefix
-        return next(route for route in self._intake.routes if route.link_prefix == links and not route.flow.movements)
+        return self._readers[self._pipeline.routes[flow.name].link_prefix]
 
     # -- for verification
 

@@ -48,7 +48,7 @@ class Keeper:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._table = table_id(route.flow)
         self._bytes_max = pipeline.config.hub.retention.changes_bytes_max
-        self._has_local_ids = route.flow.resource in id_columns(pipeline.config, route.flow.system)
+        self._has_local_ids = route.flow.resource in id_columns(pipeline.config, route.flow.system, route.flow.entity)
         self._ids: dict[Cause, tuple[str, float]] = {}  # with the time of their last page
         self._recent: deque[_Recent] = deque(maxlen=RECENT_PAGES)
         self._reported: set[str] = set()  # the tables that the log has called unreadable

@@ -22,7 +22,6 @@ from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd
 from crdtsync.hub.logs.cursors import Cursor, Ends, PageMissing, Position, UnreadPage
 from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.store import compiled, state
-from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Signal
 
 log = logging.getLogger("crdtsync.hub")
@@ -37,11 +36,15 @@ class Keys(NamedTuple):
     more: bool  # further records are waiting
 
 
-def has_position(store: State, route: Route) -> bool:
-    """Whether the flow, as it is now, has run before."""
-    if cursors.load(store, route.flow.name, route.fingerprint) is not None:
-        return True
-    return consumer_name(route) in (info.name for info in store.node.consumers(bucket=store.name, count=False))
+def flows_with_position(pipeline: Pipeline) -> set[str]:
+    """Those that have run before as they are now."""
+    store, stored = pipeline.state, cursors.load_all(pipeline.state)
+    consumers = {info.name for info in store.node.consumers(bucket=store.name, count=False)}
+    return {
+        name
+        for name, route in pipeline.routes.items()
+        if consumer_name(route) in consumers or (name in stored and stored[name].fingerprint == route.fingerprint)
+    }
 
 
 class Backlog:

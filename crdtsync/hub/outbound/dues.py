@@ -11,7 +11,7 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.change_log import ends_prefix
 from crdtsync.hub.logs.cursors import Cursor
-from crdtsync.hub.outbound.backlog import Backlog, has_position
+from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.feeds import Changes
 from crdtsync.hub.tasks.steps import Signal
@@ -59,11 +59,11 @@ class DueSource(Protocol):
 class DueRecords:
     """For a flow that delivers the state of records: those that have changed, and those that were asked for."""
 
-    def __init__(self, pipeline: Pipeline, route: Route, *, takes_windows: bool) -> None:
+    def __init__(self, pipeline: Pipeline, route: Route, *, takes_windows: bool, has_run: bool) -> None:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         # A flow with a rate is written in small batches, so it cannot keep transactions whole.
         self._takes_windows = takes_windows and not (route.two_way or route.flow.rate)
-        self.measures_from = 0 if has_position(pipeline.state, route) else pipeline.clock.time()
+        self.measures_from = 0 if has_run else pipeline.clock.time()
         self.is_forced: Callable[[dict[str, Any]], bool] = lambda request: True  # or it only makes its records due
         self.cursor: Cursor | None = None
         self._news = Signal()

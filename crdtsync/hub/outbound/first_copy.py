@@ -10,7 +10,6 @@ from contextlib import closing
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.outbound.backlog import has_position
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -19,18 +18,19 @@ BEGUN = ""  # in its place until then
 
 
 class FirstCopy:
-    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+    def __init__(self, pipeline: Pipeline, route: Route, *, has_run: bool) -> None:
         self._pipeline, self._rows, self._route = pipeline, pipeline.state.rows, route
         if (stored := self._rows.get(COPIED + route.flow.name)) is None:  # it is new, or version 0.2.0 has run it
-            stored = route.fingerprint if has_position(pipeline.state, route) else BEGUN
+            stored = route.fingerprint if has_run else BEGUN
             self._rows.put(COPIED + route.flow.name, stored)
         self.is_done = stored == route.fingerprint
-        self._unread = [] if self.is_done else list(filter(self._is_scanned, pipeline.routes.values()))
+        sources = (pipeline.routes[flow.name] for flow in pipeline.config.flows_about(route.flow.entity))
+        self._unread = [] if self.is_done else list(filter(self._is_scanned, sources))
         self._read_at = 0.0  # when the last of those backfills was seen to be complete
 
     def _is_scanned(self, source: Route) -> bool:
         flow = source.flow
-        if flow.entity != self._route.flow.entity or not (flow.inbound and flow.backfill):
+        if not (flow.inbound and flow.backfill):
             return False
         with closing(new_connector(self._pipeline.config, flow.system)) as connector:
             return connector.can("scan") and not (flow.dry_run or flow.movements)

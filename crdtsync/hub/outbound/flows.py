@@ -22,6 +22,7 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.logs import queues
+from crdtsync.hub.outbound.backlog import flows_with_position
 from crdtsync.hub.outbound.batches import Batches
 from crdtsync.hub.outbound.changes.dues import DueChanges
 from crdtsync.hub.outbound.delivery import Delivery, FlowParts, FlowUnavailable, Planner
@@ -62,6 +63,7 @@ class OutboundFlows:
         self._pipeline, self._system, self._exchange, self._compounds = pipeline, system, exchange, compounds
         self._jobs: dict[str, Callable[[], Steps[None]]] = {}  # by flow
         self._lanes = Counter[str]()  # by tier, the loops so far
+        self._have_run = flows_with_position(pipeline)
         self._ordered: list[Delivery] = []
         self.deliveries: dict[str, Delivery] = {}
         self.workers: list[Worker] = []
@@ -84,7 +86,7 @@ class OutboundFlows:
     def _parts(self, route: Route, source: Source, *, is_ordered: bool) -> FlowParts:
         pipeline, flow = self._pipeline, route.flow
         worker = Worker(pipeline, queues.outbox(flow.name), lambda _: self._jobs[flow.name](), flow.system, [flow])
-        first_copy = FirstCopy(pipeline, route)
+        first_copy = FirstCopy(pipeline, route, has_run=flow.name in self._have_run)
         planner: Planner
         dues: DueSource
         holds: list[Callable[[], object]]
@@ -93,7 +95,7 @@ class OutboundFlows:
             holds = [lambda: pipeline.layouts.standing.format < 2]  # until then the log has no values
         else:
             planner = TwoWay(pipeline, route) if route.two_way else OneWay(pipeline, route)
-            dues = DueRecords(pipeline, route, takes_windows=is_ordered)
+            dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=flow.name in self._have_run)
             holds = [partial(why_writes_wait, pipeline, flow)]
             holds += [lambda: not source.may_write(flow)] if route.two_way else []
         return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, holds, [])

@@ -214,7 +214,7 @@ def _rules(pipeline: Pipeline, entity: str) -> str:
     for field in fields.values():
         if not field["locations"]:  # so that an upgrade does not merge all records again
             del field["locations"]
-    readers = [route for route in pipeline.routes.values() if route.flow.entity == entity and route.flow.inbound]
+    readers = [pipeline.routes[flow.name] for flow in pipeline.config.flows_about(entity) if flow.inbound]
     return state.digest(fields, [[route.link_prefix, route.fingerprint] for route in readers])
 
 

@@ -118,7 +118,7 @@ def _erase_examples(pipeline: Pipeline, entity: str, keys: set[str]) -> None:
             ]
             if effects and effects != row["effects"]:
                 rows.put(prefix + id, row | {"effects": effects})
-    for flow in (flow for flow in pipeline.config.flows if flow.entity == entity and flow.outbound):
+    for flow in (flow for flow in pipeline.config.flows_about(entity) if flow.outbound):
         claims = Claims(pipeline.state, flow)
         claims.put({key: replace(claim, example="") for key, claim in claims.of(list(keys)).items() if claim.example})
 

@@ -18,7 +18,7 @@ from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store.state import KEY_BYTES_MAX, State, merged_prefix
+from crdtsync.hub.store.state import KEY_BYTES_MAX, PAUSED, State, merged_prefix
 from crdtsync.hub.tasks.steps import Steps, Task
 
 log = logging.getLogger("crdtsync.hub")
@@ -122,7 +122,10 @@ class Worker(Task):
 
     @property
     def paused(self) -> bool:
-        return any(map(self.pipeline.paused, self.flows))
+        if len(self.flows) < 2:
+            return any(map(self.pipeline.paused, self.flows))
+        paused = {key.removeprefix(PAUSED) for key in self.pipeline.state.bucket.keys(PAUSED)}
+        return bool(paused) and any(flow.name in paused for flow in self.flows)
 
     def stop(self) -> None:
         self._stopping.set()

@@ -39,6 +39,12 @@ class Schedule:
         return after + self.every if self.every else math.inf
 
     @property
+    def is_routine(self) -> bool:
+        """Whether only a gap could make it urgent."""
+        is_answered = self.request == self.report.request and self.report.question is None
+        return is_answered and self.purpose is not Purpose.CONFIRM_AT_FULL_SPEED
+
+    @property
     def is_backing_off(self) -> bool:
         return self._clock.monotonic() < self._retry_at
 

@@ -37,6 +37,7 @@ EPOCH_SECONDS = 2.0  # between the questions to a target whether it has lost its
 QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as over
 QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
 RETRY_SECONDS_MAX = 60.0
+REST_FACTOR = 50  # times as long as the search for the next flow has taken
 
 
 class Abandoned(Exception):
@@ -48,6 +49,7 @@ class Verifier:
         self, pipeline: Pipeline, system: str, source: Source, deliveries: Mapping[str, Delivery], budget: Budget
     ) -> None:
         self._pipeline, self._store, self._source, self._budget = pipeline, pipeline.state, source, budget
+        self._clock = pipeline.clock
         routes = [route for route in pipeline.routes.values() if route.flow.system == system]
         is_cheap = connector_class(pipeline.config.systems[system].type).scans_cheaply
         self._schedules = [
@@ -82,30 +84,32 @@ class Verifier:
                 verifications.note_gap(
                     self._store, flow.name, "lost", "The flow has changed, and may select other rows."
                 )
-        return Schedule(
-            side, report, every, deliveries[side.writer.flow.name] if side.writer else None, self._pipeline.clock
-        )
+        return Schedule(side, report, every, deliveries[side.writer.flow.name] if side.writer else None, self._clock)
 
     # -- which flow is next
 
     def _run(self, worker: Worker) -> Steps[None]:
         self._watch_epochs(is_idle=True)
-        for schedule in filter(self._has_new_request, self._schedules):
-            schedule.take_request(self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name))
-        now = self._pipeline.clock.time()
+        for schedule, request in self._new_requests():
+            schedule.take_request(request)
+        now, began = self._clock.time(), self._clock.processor_time()
         due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
-        chosen = self._most_urgent() or next(filter(self._is_ready, due), None)
-        if chosen is None:
-            yield WAKE
+        if (chosen := self._most_urgent() or next(filter(self._is_ready, due), None)) is None:
+            worker.disconnect()
+            yield max(WAKE, REST_FACTOR * (self._clock.processor_time() - began))
         else:
             yield from self._verify(chosen)
         worker.succeeded()
 
-    def _has_new_request(self, schedule: Schedule) -> bool:
-        return self._store.rows.get(state.VERIFY_REQUESTS + schedule.flow.name) not in (None, schedule.request)
+    def _new_requests(self) -> list[tuple[Schedule, str]]:
+        requests = dict(self._store.rows.items(state.VERIFY_REQUESTS))
+        found = ((each, requests.get(each.flow.name)) for each in (self._schedules if requests else ()))
+        return [(each, request) for each, request in found if request is not None and request != each.request]
 
     def _most_urgent(self) -> Schedule | None:
-        return next((each for each in self._schedules if self._is_urgent(each) and self._is_ready(each)), None)
+        with_gap = {key.removeprefix(state.GAPS) for key in self._store.bucket.keys(state.GAPS)}
+        unusual = (each for each in self._schedules if each.flow.name in with_gap or not each.is_routine)
+        return next((each for each in unusual if self._is_urgent(each) and self._is_ready(each)), None)
 
     def _is_urgent(self, schedule: Schedule) -> bool:
         """Whether the flow has a gap that no pass has seen, a request or an answer, or repairs after those."""
@@ -115,7 +119,7 @@ class Verifier:
         if gap is not None and (question is None or question.gap != gap.id):
             return self._has_calmed_down(schedule, gap)
         is_answered = question is not None and self._store.rows.get(state.OPEN_CONFLICTS + question.conflict) is None
-        has_waited = question is not None and 0 < question.passes_at <= self._pipeline.clock.time()
+        has_waited = question is not None and 0 < question.passes_at <= self._clock.time()
         if is_answered or has_waited or schedule.purpose is Purpose.CONFIRM_AT_FULL_SPEED:
             return True
         return gap is not None and self._may_be_reloaded(schedule, gap)
@@ -124,7 +128,7 @@ class Verifier:
         """Whether rows have come since a question about an emptied table.  The looks get rarer as that ages."""
         if not (gap.is_reload or "held" in gap.kinds) or (finished := schedule.report.finished) is None:
             return False
-        since_pass, quiet = self._pipeline.clock.time() - finished, self._source.gaps.quiet_for(schedule.flow)
+        since_pass, quiet = self._clock.time() - finished, self._source.gaps.quiet_for(schedule.flow)
         return QUIET_SECONDS <= quiet < since_pass and since_pass > (finished - gap.since) / 2
 
     def _has_calmed_down(self, schedule: Schedule, gap: OpenGap) -> bool:
@@ -158,7 +162,7 @@ class Verifier:
 
     def _watch_epochs(self, *, is_idle: bool) -> None:
         """In the middle of a pass, a failure is the pass's."""
-        if self._pipeline.clock.monotonic() < self._epochs_due:
+        if self._clock.monotonic() < self._epochs_due:
             return
         for schedule in self._schedules:
             if not schedule.flow.inbound and self._is_running(schedule):
@@ -174,7 +178,7 @@ class Verifier:
                         continue
                     self.worker.disconnect()
                     schedule.advance()  # a pass reports the failure
-        self._epochs_due = self._pipeline.clock.monotonic() + EPOCH_SECONDS
+        self._epochs_due = self._clock.monotonic() + EPOCH_SECONDS
 
     def _note_epoch(self, schedule: Schedule, epoch: str) -> None:
         flow, known = schedule.flow, schedule.report.epoch
@@ -198,10 +202,10 @@ class Verifier:
                 raise Abandoned
             if verifications.open_gap(self._store, flow.name) != gap:
                 raise Abandoned
-            if not is_urgent and (self._most_urgent() or any(map(self._has_new_request, self._schedules))):
+            if not is_urgent and (self._most_urgent() or self._new_requests()):
                 raise Abandoned
 
-        pace = None if is_urgent else Pace(self._budget, self._pipeline.clock)
+        pace = None if is_urgent else Pace(self._budget, self._clock)
         timing = Timing(self.worker, flow, self._source, schedule.delivery, go_on, pace)
         try:
             connector, memory = self.worker.connector, schedule.memory
@@ -214,15 +218,14 @@ class Verifier:
             schedule.after_pass(to_confirm=to_confirm, was_urgent=is_urgent, had_gap=gap is not None)
             self._finish(schedule, current.tally, question, gap)
         except Abandoned:
-            pass
+            self.worker.disconnect()  # it may be in the middle of a scan
         except errors.Closed:
             raise
         except NotImplementedError as error:
             self._do_without(schedule, gap, str(error) or f"{flow.system} cannot list this flow's records.")
         except Exception as error:
-            self._note_failure(schedule, self.worker.message_for(error))
-        finally:
             self.worker.disconnect()
+            self._note_failure(schedule, self.worker.message_for(error))
 
     def _finish(self, schedule: Schedule, tally: Tally, question: Question | None, gap: OpenGap | None) -> None:
         flow, before = schedule.flow, schedule.report
@@ -231,7 +234,7 @@ class Verifier:
         report = replace(
             before,
             has_changed=before.has_changed and (tally.drift > 0 or question is not None),
-            finished=self._pipeline.clock.time(),
+            finished=self._clock.time(),
             records=tally.records,
             different=tally.different,
             drift=tally.drift,

@@ -38,7 +38,7 @@ def _flow(config: HubConfig, flow: Flow) -> Mistakes:
 def _numbered(config: HubConfig, flow: Flow) -> Mistakes:
     """Of a shop's orders, their parts, or its customers."""
     entity, is_customer = config.entities[flow.entity], shops.is_about_customers(flow)
-    rivals = {each.system for each in config.flows if each.entity == flow.entity and each.each}
+    rivals = {each.system for each in config.flows_about(flow.entity) if each.each}
     if flow.each and entity.ids != "local" and (is_customer or len(rivals) > 1):
         yield "entity", f'Shops number their records themselves. Add ids = "local" to [entities.{entity.name}].'
     elif entity.ids == "local" and is_customer:
@@ -69,7 +69,7 @@ def _customers(config: HubConfig, flow: Flow) -> Mistakes:
         yield "map", f"Customers are recognised by {missing[0]!r}. Add it to this flow's `map`."
     if flow.key_paths != ["id"]:
         yield "key", f'{entity.name} has ids = "local", so `key` must be the shop\'s "id".'
-    systems = {other.system for other in config.flows if other.entity == flow.entity and _pairs(config, other)}
+    systems = {other.system for other in config.flows_about(flow.entity) if _pairs(config, other)}
     if len({frozenset(config.systems[name].nodes) for name in systems}) > 1:
         yield "system", f"One node has to pair all customers. Give {', '.join(sorted(systems))} the same `nodes`."
 

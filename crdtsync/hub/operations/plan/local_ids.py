@@ -98,7 +98,7 @@ class PlannedTables(Tables):
     def _match(self, pairs: TemporaryPairs, first: str) -> None:
         """Compare with the first system, and with those before this one."""
         entity, system = pairs.flow.entity, pairs.flow.system
-        systems = list(dict.fromkeys(flow.system for flow in self._config.flows if flow.entity == entity))
+        systems = list(dict.fromkeys(flow.system for flow in self._config.flows_about(entity)))
         earlier = systems[: systems.index(system)] if self.local[entity].is_read else systems
         with closing(matching.Comparison()) as comparison:
             for name in dict.fromkeys([first, *earlier]):
