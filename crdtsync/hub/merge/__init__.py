@@ -17,5 +17,6 @@ One node at a time merges, so nodes never fight over a field.
 | `publishing`      | gives a changed record a version, and its entries in the change log |
 | `totals`          | a stock with locations, and their total                             |
 | `doubted_counts`  | conflicts about a level that may be a count or the hub's own write  |
+| `tied_movements`  | conflicts about a sale in the second of a count                     |
 | `level_conflicts` | conflicts about a shop's unexplained stock level                    |
 """

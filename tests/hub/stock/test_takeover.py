@@ -119,6 +119,8 @@ def test_the_successor_tells_the_hubs_level_from_a_count(day, was_written):
     day.cut()
     day.sell(day.till, "sold", 10)
     day.sell(day.till, "counted", 10)
+    sold_at = time.time()
+    until(lambda: time.time() // 1 > sold_at)  # or a person would be asked whether MariaDB's count includes that sale
     day.erp("UPDATE products SET stock = 50 WHERE sku = 'counted'")
     until(lambda: day.stock(day.a, "counted") == 50)
     counted_at = day.a.map("product:counted").ledger("stock").counted_at.timestamp()
