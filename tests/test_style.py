@@ -91,6 +91,7 @@ ARROWS = {
     "devtools": PUBLIC | {"daemon", "hub", "testing", "transport", "replication.messages", "replication.peers"},
     "devtools.sim": DATATYPES
     | {"handles", "replication", "storage", "transport.wire", "transport.base", "transport.field_codecs"},
+    "devtools.hub_sim": PUBLIC | {"hub", "testing", "backup", "storage", "replication", "transport"},
     "devtools.bench": PUBLIC | {"listener", "storage", "hub"},  # measures the store alone, too
     "doctor": PUBLIC | {"daemon", "storage", "transport", "web.settings"},
     "__main__": {"cli"},
@@ -100,11 +101,11 @@ ARROWS = {
 # Within the hub, a folder or module imports only those before it.  The first line is shared by all.
 # A module that is named by itself has that place, and not its folder's.
 HUB_LAYERS = [
-    "__init__ _native connector spec kit store tracing gate.effects tasks",
+    "__init__ _native connector extension spec kit store tracing gate.effects tasks",
     "gate.policy", "connectors", "leases", "links", "core.pages", "mapping", "logs", "config", "records",
     "identity.known identity.judgement identity.checks identity.witnesses", "ids", "merge", "edits", "commit",
     "verification.budget", "core", "gate.claims gate.allowances", "identity", "tasks.worker", "kept", "partitions.keys",
-    "gate", "partitions", "inbound", "outbound", "runtime.roles", "derived", "operations",
+    "gate", "partitions", "inbound", "outbound", "commerce", "runtime.roles", "derived", "operations",
     "gate.review gate.preview gate.gatekeeper", "tables", "upkeep", "verification", "runtime", "operations.plan",
 ]  # fmt: skip
 # Below the engine there is no world: time and randomness are passed in.

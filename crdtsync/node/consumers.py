@@ -11,7 +11,6 @@ another commit.
 from __future__ import annotations
 
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -83,7 +82,7 @@ class FeedReader:
         self.more = False  # the last `read` stopped early in a long run of other keys' changes
         self._listening = self._delivering = False
         self._quiet = False  # no key under the prefix has changed since the last log scan began
-        self._skipped, self._saved_at = 0, time.monotonic()  # events of other keys since the last batch or commit
+        self._skipped, self._saved_at = 0, local.clock.monotonic()  # other keys' events since the last batch or commit
         self.ignored: deque[Span] = deque(maxlen=IGNORED_MAX)  # guarded by the store's lock
 
     def _committed(self) -> Cursor | None:
@@ -270,7 +269,7 @@ class FeedReader:
 
     def _commit_if_idle(self) -> None:
         """Move the cursor past the changes of other keys, so that a quiet prefix neither lags nor expires."""
-        now = time.monotonic()
+        now = self._local.clock.monotonic()
         if self.more and isinstance(self._scan, LogScan) and self._scan.has_ignored:
             return  # only the caller commits past ignored writes, once it has had the batch that stands for them
         if not self._skipped or (self._skipped < IDLE_EVENTS and now < self._saved_at + IDLE_SECONDS):
@@ -330,7 +329,8 @@ class Consumer:
         """
         if self._closed or self._notifier.closed:
             return None
-        deadline = None if timeout is None else time.monotonic() + timeout
+        clock = self._local.clock
+        deadline = None if timeout is None else clock.monotonic() + timeout
         self._local.check()
         with nullcontext() if self._on_change else self.reader.listening(self._wake):
             while not self.closed:
@@ -338,7 +338,7 @@ class Consumer:
                 batch = self.read()
                 if self.reader.more:
                     continue
-                left = IDLE_INTERVAL if deadline is None else min(IDLE_INTERVAL, deadline - time.monotonic())
+                left = IDLE_INTERVAL if deadline is None else min(IDLE_INTERVAL, deadline - clock.monotonic())
                 if batch is not None or left <= 0:
                     self._waiting = batch is None and self._on_change is not None
                     return self.deliver(batch)

@@ -62,6 +62,17 @@ def test_a_key_expires_on_the_virtual_clock(time):
     assert not time.tasks
 
 
+def test_an_idle_consumer_commits_on_the_virtual_clock(time):
+    with open_node(time) as node, node.consumer("reader", "mine:", snapshot=False) as consumer:
+        node.lwwregister("other").set(1)
+        time.sleep(30)
+        assert consumer.next(0) is None
+        assert node.consumers()[0].committed_seconds_ago > 29
+        time.sleep(31)
+        assert consumer.next(0) is None
+        assert node.consumers()[0].committed_seconds_ago < 1
+
+
 def test_a_write_arrives_after_the_delay(time, cluster):
     time.sleep(5)
     cluster.delay = 0.5
