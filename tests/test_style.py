@@ -7,8 +7,7 @@ import re
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
-
-import pytest
+from typing import NamedTuple
 
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "crdtsync"
@@ -130,13 +129,43 @@ HEAVY = {
 LONGEST_FUNCTION = 70  # lines without the docstring
 
 
+class Syntax(NamedTuple):
+    """What the rules need of a module, so that it is parsed once."""
+
+    docstring: str | None
+    imports: list[ast.Import | ast.ImportFrom]
+    function_lines: list[tuple[str, int]]
+
+
+@cache
 def modules() -> list[Path]:
     return sorted(path for path in PACKAGE.rglob("*.py") if GENERATED not in path.parents)
 
 
+@cache
 def dotted(path: Path) -> str:
     parts = path.relative_to(PACKAGE).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] in ("__init__", "__main__") and len(parts) > 1 else parts)
+
+
+@cache
+def syntax(path: Path) -> Syntax:
+    tree = ast.parse(path.read_text())
+    nodes = list(statements(tree))
+    functions = [node for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+    return Syntax(
+        docstring=ast.get_docstring(tree),
+        imports=[node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)],
+        function_lines=[(node.name, function_lines(node)) for node in functions],
+    )
+
+
+def statements(node: ast.AST) -> Iterator[ast.AST]:
+    """Like `ast.walk`, without the expressions, which are most of a tree."""
+    for block in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for child in getattr(node, block, ()):
+            yield child
+            yield from statements(child)
 
 
 @cache
@@ -146,18 +175,16 @@ def imports(path: Path) -> list[tuple[str, str]]:
 
 def imported(path: Path) -> Iterator[tuple[str, str]]:
     """(kind, module) of every import in a file: ("ours", "storage.journal") or ("theirs", "grpc")."""
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in syntax(path).imports:
         if isinstance(node, ast.Import):
             names = [alias.name for alias in node.names]
-        elif isinstance(node, ast.ImportFrom) and node.level == 0:
+        elif node.level == 0:
             base = node.module or ""
             ours = base.split(".")[0] == "crdtsync"
             is_package = ours and (PACKAGE / Path(*base.split(".")[1:]) / "__init__.py").exists()
             names = [f"{base}.{alias.name}" if is_package else base for alias in node.names]
-        elif isinstance(node, ast.ImportFrom):
-            raise AssertionError(f"{path}: relative imports hide the arrows")
         else:
-            continue
+            raise AssertionError(f"{path}: relative imports hide the arrows")
         for name in names:
             if name.split(".")[0] == "crdtsync":
                 yield "ours", _module_of(name.removeprefix("crdtsync").removeprefix("."))
@@ -165,6 +192,7 @@ def imported(path: Path) -> Iterator[tuple[str, str]]:
                 yield "theirs", name
 
 
+@cache
 def _module_of(name: str) -> str:
     """A name right in the package that is no module is one of its public names."""
     top = PACKAGE / name.split(".")[0]
@@ -175,8 +203,12 @@ def covered(name: str, allowed: set[str]) -> bool:
     return any(name == entry or name.startswith(entry + ".") for entry in allowed)
 
 
-@pytest.mark.parametrize("path", modules(), ids=dotted)
-def test_imports_follow_the_arrows(path: Path) -> None:
+def test_imports_follow_the_arrows() -> None:
+    for path in modules():
+        check_arrows(path)
+
+
+def check_arrows(path: Path) -> None:
     me = dotted(path).split(".")[0]
     within = ".".join(dotted(path).split(".")[:2])
     assert me in ARROWS, f"{path}: a new top-level module needs its arrows here and in ARCHITECTURE.md"
@@ -190,6 +222,7 @@ def test_imports_follow_the_arrows(path: Path) -> None:
             assert name.split(".")[0] == me or covered(name, may), f"{path} imports crdtsync.{name}"
 
 
+@cache
 def hub_layer(name: str) -> int:
     inner = name.removeprefix("hub").removeprefix(".") or "__init__"
     entries = [(entry, number) for number, layer in enumerate(HUB_LAYERS) for entry in layer.split()]
@@ -207,19 +240,18 @@ def test_the_hubs_folders_import_in_one_direction() -> None:
     assert not wrong
 
 
-@pytest.mark.parametrize("path", modules(), ids=dotted)
-def test_module_says_its_idea(path: Path) -> None:
-    text = path.read_text()
-    assert not text.strip() or ast.get_docstring(ast.parse(text)), f"{path} has no docstring"
+def test_every_module_says_its_idea() -> None:
+    assert not [path for path in modules() if not syntax(path).docstring and path.read_text().strip()]
 
 
 def test_no_module_is_forgotten() -> None:
     """Every module is imported by another, is an entry point, or is named where it is started from."""
     known = {name for path in modules() for kind, name in imports(path) if kind == "ours"}
+    known |= {name[: dot.start()] for name in known for dot in re.finditer(r"\.", name)}  # and their packages
     text = "\n".join(path.read_text() for path in [*modules(), ROOT / "pyproject.toml"])
     for path in modules():
         name = dotted(path)
-        used = any(other == name or other.startswith(name + ".") for other in known) or f"crdtsync.{name}" in text
+        used = name in known or f"crdtsync.{name}" in text
         entry = path.name in ("__init__.py", "__main__.py") or path.parent.name == "commands"
         assert used or entry or covered(name, {"ops", "sim"}), f"nobody imports {path}"
 
@@ -238,8 +270,10 @@ def function_lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
     return (node.end_lineno or start) - start
 
 
-@pytest.mark.parametrize("path", modules(), ids=dotted)
-def test_functions_stay_short(path: Path) -> None:
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            assert function_lines(node) <= LONGEST_FUNCTION, f"{path}: {node.name} has {function_lines(node)} lines"
+def test_functions_stay_short() -> None:
+    assert not [
+        f"{path}: {name} has {lines} lines"
+        for path in modules()
+        for name, lines in syntax(path).function_lines
+        if lines > LONGEST_FUNCTION
+    ]
