@@ -20,7 +20,7 @@ letters and metrics are the hub's.  A connector overrides the methods that its s
 
 A database also has `catalogue`, which describes and creates tables, and `transaction`, which joins writes.
 
-Methods block.  The hub makes one instance for each of its threads, so a connector needs no locks.  After an exception
+Methods block.  The hub makes one instance for each of its tasks, so a connector needs no locks.  After an exception
 it closes the instance, waits, makes a new one and resumes at the last stored position.  Every call to the system needs
 a timeout.
 

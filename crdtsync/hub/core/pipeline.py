@@ -1,4 +1,4 @@
-"""The state that all of a hub's threads share, and the one way in which they change records.
+"""The state that all of a hub's tasks share, and the one way in which they change records.
 
 An edit passes through these stages, a page at a time.  `pages.py` has what they hand to each other.
 
@@ -13,8 +13,8 @@ An edit passes through these stages, a page at a time.  `pages.py` has what they
 | 7. write      | `outbound` | items                 | a connector's results                           |
 | 8. confirm    | `outbound` | items and results     | links and dead letters, which are committed too |
 
-`inbound/intake.py` runs the first five, and `outbound/delivery.py` the last three, each in threads of their own.
-Between them is the store: `outbound/backlog.py` finds there which records a flow has to deliver.
+`inbound/intake.py` runs the first five, and `outbound/loop.py` the last three, each in tasks of their own.
+Between them is the store: `outbound/dues.py` finds there which records a flow has to deliver.
 
 Every record can take this way, and one that a shop has always does.  For the ordinary changes of a settled record, as
 between two databases, stages 3 and 4 and the two-way planning have compiled shortcuts; see `records/`.

@@ -1,6 +1,6 @@
 """Derived entities: the records of an entity with `sql` are the result of that query.  See docs/guide/hub-derived.md.
 
-The node that merges has a thread for each.  It copies the columns that the query reads, computes every record, and then
+The node that merges has a task for each.  It copies the columns that the query reads, computes every record, and then
 follows the change log.  It stores only the records, and writes only those that differ.  So a restart, a failover and a
 new query are all the same case, and none of them can lose a change.
 
@@ -15,7 +15,7 @@ new query are all the same case, and none of them can lose a change.
 | `records`      | writes the result's rows as records                          |
 | `derivation`   | takes the changes in, and writes what they affect            |
 | `verification` | compares all records with the query again, now and then      |
-| `deriver`      | the thread                                                   |
+| `deriver`      | the task                                                     |
 
 `config/derived.py` checks the query, and `crdtsync/query/views/` finds and computes what a change affects.
 """

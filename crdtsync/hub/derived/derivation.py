@@ -21,7 +21,7 @@ PROBLEMS_LOGGED = 100  # the status counts the others
 
 
 class Derivation:
-    """For one thread.  `is_stopping` is also asked while SQLite takes long.
+    """For one task.  `is_stopping` is also asked while SQLite takes long.
 
     The methods raise LogLost, and PartitionUnavailable, after which it can go on.
     """

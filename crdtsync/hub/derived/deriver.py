@@ -21,7 +21,7 @@ from crdtsync.hub.tasks.worker import WAKE, Worker
 from crdtsync.hub.verification.budget import Budget
 
 BEHIND_SECONDS = 5  # with work left all the time, after which the status says so
-LINGER = 0.005  # s for which changes gather after the thread has been idle
+LINGER = 0.005  # s for which changes gather after the task has been idle
 POLL = 0.1  # s between two looks at the partitions
 
 

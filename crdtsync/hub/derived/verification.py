@@ -1,7 +1,7 @@
 """Compares a derived entity with its query, and repairs what differs.
 
 A pass reads the sources again, computes every record, and compares the hub's row and the map that services see.  Its
-steps run on the entity's own thread, whenever no change is waiting.  So no change in flight can explain a difference.
+steps run on the entity's own task, whenever no change is waiting.  So no change in flight can explain a difference.
 """
 
 from __future__ import annotations

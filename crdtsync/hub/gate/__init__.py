@@ -16,7 +16,7 @@
 | `allowances` | the kinds of deletion that a person has allowed from then on                |
 | `addresses`  | notices that a flow has another table or key than before                    |
 | `survey`     | notes the rows that a target has before the hub's first write               |
-| `gatekeeper` | the thread of one system, which runs the following two                      |
+| `gatekeeper` | the task of one system, which runs the following two                        |
 | `preview`    | compares a flow that reads another table or key, before it takes it in      |
 | `review`     | judges the withheld writes, asks a person, and carries out the answer       |
 """

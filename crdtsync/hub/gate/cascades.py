@@ -56,7 +56,7 @@ def in_other_systems(
         if kind.catalogue is Connector.catalogue:  # only a database has foreign keys
             continue
         try:
-            # In a context of its own, since this thread's term is not for that system.
+            # In a context of its own, since this task's term is not for that system.
             with closing(contextvars.Context().run(connect, config, flow.system, store)) as connector:
                 if reason := doubt(store, connector):
                     raise Unavailable(reason)

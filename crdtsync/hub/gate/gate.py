@@ -52,7 +52,7 @@ class _Decisions:
 
 
 class Gate:
-    """Of one flow.  Only the thread that writes it uses it."""
+    """Of one flow.  Only the task that writes it uses it."""
 
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow

@@ -1,4 +1,4 @@
-"""The thread of one system that previews its changed flows, and reviews the writes that their gates have withheld."""
+"""The task of one system that previews its changed flows, and reviews the writes that their gates have withheld."""
 
 from __future__ import annotations
 

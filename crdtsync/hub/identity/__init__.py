@@ -8,7 +8,7 @@ The hub stores each system's identifiers and leaves a mark in it, whose counter 
 | is missing or behind  | it has gone back to an earlier state, or is another one     |
 | is ahead of the state | the hub's own state was restored                            |
 
-| module      | job                                                               |
+| module      | job                                                                   |
 |-------------|-------------------------------------------------------------------|
 | `known`     | what the hub stores about a system                                |
 | `judgement` | the rules by which a system is recognised.  It reads nothing      |
@@ -19,5 +19,5 @@ The hub stores each system's identifiers and leaves a mark in it, whose counter 
 | `witnesses` | the sources whose marks have not been seen since the start        |
 | `restores`  | holds the writes of a restored hub until it has read its sources  |
 
-`runtime/identities.py` has the thread that looks again, and renews the mark.
+`runtime/identities.py` has the task that looks again, and renews the mark.
 """

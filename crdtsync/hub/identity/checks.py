@@ -45,7 +45,7 @@ def doubt(store: State, connector: Connector) -> str:
 
 
 def require_known(store: State, connector: Connector) -> None:
-    """For a thread that reads another system than its own.  Raises Unavailable on a doubt."""
+    """For a task that reads another system than its own.  Raises Unavailable on a doubt."""
     if reason := doubt(store, connector):
         raise Unavailable(reason)
 

@@ -24,7 +24,7 @@ from crdtsync.hub.store import state
 
 log = logging.getLogger("crdtsync.hub")
 
-QUOTA_SECONDS = 60.0  # for which one look serves all threads, where requests use up a quota
+QUOTA_SECONDS = 60.0  # for which one look serves all tasks, where requests use up a quota
 RELOAD_SECONDS = 60.0  # for which a database that has lost its mark gets none, if its ids can do without
 REFUSED_SECONDS = 600.0  # before a mark is offered again to a system that has refused one
 
@@ -34,7 +34,7 @@ class InDoubt(Unavailable):
 
 
 class Guard:
-    """For one term of a system's role.  All its threads share it."""
+    """For one term of a system's role.  All its tasks share it."""
 
     def __init__(self, pipeline: Pipeline, system: str, note_move: Callable[[], None]) -> None:
         """`note_move` is called when the system has moved, and has brought the hub's latest mark."""
@@ -46,7 +46,7 @@ class Guard:
         self._reserved_at: float | None = None  # when the counter of the next mark was stored
         self._is_mark_due = True
         self._no_mark_before = 0.0  # by the monotonic clock
-        self.doubt = ""  # while there is one, no thread may use the system
+        self.doubt = ""  # while there is one, no task may use the system
 
     def admit(self, connector: Connector, *, has_failed: bool) -> None:
         """Call it before a new connector is used.  Raises InDoubt, and Unavailable if the system does not answer."""
@@ -74,7 +74,7 @@ class Guard:
         self._passed_at = self._pipeline.clock.monotonic()
 
     def _is_unchanged(self, connector: Connector) -> bool:
-        """The usual case.  It takes no lock, so that the threads do not wait for each other to connect."""
+        """The usual case.  It takes no lock, so that the tasks do not wait for each other to connect."""
         before, found = known.load(self._store, self._system), checks.identify(connector)
         return found is None or (before is not None and before.updated(found) == before)
 

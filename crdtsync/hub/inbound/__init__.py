@@ -2,7 +2,7 @@
 
 | module       | job                                                                 |
 |--------------|---------------------------------------------------------------------|
-| `source`     | the threads that read one system                                    |
+| `source`     | the tasks that read one system                                      |
 | `streams`    | follows a connector's stream, and polls                             |
 | `backfills`  | reads all records of a flow                                         |
 | `webhooks`   | answers webhooks, once their events are in the system's inbox       |

@@ -89,7 +89,7 @@ class Backfills:
         routes = [route for name, route in list(self._unfinished.items()) if name not in waiting]
         routes.sort(key=lambda route: not route.traits.is_read_first)
         for route in sorted(routes, key=lambda route: self._tried.get(route.flow.name, 0)):
-            self._unfinished.pop(route.flow.name)  # first, since another thread may start it again
+            self._unfinished.pop(route.flow.name)  # first, since another task may start it again
             latest = self._latest(route)
             if route.flow.backfill and (latest is None or latest.fingerprint != route.fingerprint):
                 self.restart(route)

@@ -39,7 +39,7 @@ class _Recent(NamedTuple):
 
 
 class Keeper:
-    """One for each outbound flow.  It is called in the writer's thread, maybe within its transaction.
+    """One for each outbound flow.  It is called in the writer's task, maybe within its transaction.
 
     A write that is repeated soon is kept once.  After a restart it is kept again, and an undo chooses among the two.
     """

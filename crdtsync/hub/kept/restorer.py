@@ -1,4 +1,4 @@
-"""The thread that carries out the jobs of one system.  It connects only while there are any."""
+"""The task that carries out the jobs of one system.  It connects only while there are any."""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ class Term:
             raise TermOver(f"This node no longer holds the role {self.name}.")
 
 
-current_term: ContextVar[Term | None] = ContextVar("current_term", default=None)  # of a role's thread
+current_term: ContextVar[Term | None] = ContextVar("current_term", default=None)  # of a role's task
 
 
 def require_current_term() -> None:

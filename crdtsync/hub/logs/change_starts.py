@@ -1,6 +1,6 @@
 """Where in the change log each flow with `deliver = "changes"` begins.
 
-It is stored before any thread of the hub starts, so the flow misses nothing however late it first runs.
+It is stored before any task of the hub starts, so the flow misses nothing however late it first runs.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from crdtsync.hub.operations.reading import Row, instant
 from crdtsync.hub.store.state import State
 
 FAILING = ("open", "fallback", "retrying")
-STATES = (*FAILING, "stopped", "paused", "waiting", "running")  # of a flow; the worst of its threads counts
+STATES = (*FAILING, "stopped", "paused", "waiting", "running")  # of a flow; the worst of its tasks counts
 RECENT_SECONDS = 30  # latency counts for the minutes that reach into this time
 LASTING_MINUTES = 5  # as in the alert
 DELIVERIES_MIN = 10  # a single one after an outage says little

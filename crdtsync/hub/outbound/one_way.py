@@ -57,7 +57,7 @@ class OneWay:
         """
         read = read or partial(self._rows.packed, state.merged_prefix(self._flow.entity))
         rows, placed = read(keys), list[str]()
-        # After the rows, so that a rename which they show is noticed.  Only this thread removes the last place.
+        # After the rows, so that a rename which they show is noticed.  Only this task removes the last place.
         if self._route.moves_rows and Places(Work(self._pipeline.state), self._route).any:
             with self._pipeline.lock:
                 keys, placed = Places(Work(self._pipeline.state), self._route).writable(keys)

@@ -1,4 +1,4 @@
-"""What starts and stops the stages: a hub's roles in its cluster, and their threads.
+"""What starts and stops the stages: a hub's roles in its cluster, and their tasks.
 
 | module            | job                                                                         |
 |-------------------|-----------------------------------------------------------------------------|

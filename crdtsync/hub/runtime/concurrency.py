@@ -35,7 +35,7 @@ def is_exclusive(config: HubConfig) -> bool:
 
 
 class Concurrency:
-    """The work of a thread on the node that merges, unless that is alone."""
+    """The work of a task on the node that merges, unless that is alone."""
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline, self._store = pipeline, pipeline.state

@@ -39,14 +39,14 @@ class Coordination(Protocol):
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
         """The roles to run now.  Call it before every heartbeat.
 
-        A running role keeps its term or is left out.  One whose threads are still ending stays this node's meanwhile.
+        A running role keeps its term or is left out.  One whose tasks are still ending stays this node's meanwhile.
         """
 
     def heartbeat(self) -> dict[str, Any]:
         """What it adds to the heartbeat, or replaces there."""
 
     def workers(self) -> dict[str, dict[str, Any]]:
-        """The state of its threads, in the form of `Worker.status`."""
+        """The state of its tasks, in the form of `Worker.status`."""
 
     def stop(self) -> None:
         """End all terms."""
@@ -60,7 +60,7 @@ def coordination_for(store: State, config: HubConfig) -> Coordination:
 class ByMajority:
     """A term ends when the process has stood still for so long that another node may have taken over.
 
-    A thread of its own extends the terms.  If heartbeats did, roles that are slow to start would lapse again and again.
+    A task of its own extends the terms.  If heartbeats did, roles that are slow to start would lapse again and again.
     """
 
     def __init__(self, store: State, config: HubConfig) -> None:

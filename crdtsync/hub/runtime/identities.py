@@ -1,6 +1,6 @@
-"""The thread that looks again at who a system is, renews the hub's mark there, and ends the wait after a restore.
+"""The task that looks again at who a system is, renews the hub's mark there, and ends the wait after a restore.
 
-The other threads check their own connections.  This one covers the systems that have no connection to lose, and is the
+The other tasks check their own connections.  This one covers the systems that have no connection to lose, and is the
 only one that asks a system while there is a doubt.
 """
 
@@ -39,7 +39,7 @@ def expect_witnesses(pipeline: Pipeline) -> None:
 
 
 def with_guard(pipeline: Pipeline, system: str, workers: list[Worker], source: Source) -> list[Worker]:
-    """The threads of a system, which have not started yet, and a watcher if any system can tell who it is."""
+    """The tasks of a system, which have not started yet, and a watcher if any system can tell who it is."""
     config, cheap = pipeline.config, {}
     for name in config.systems:
         with closing(new_connector(config, name)) as connector:
@@ -106,7 +106,7 @@ class Watcher:
         self._changes, self._counted_at = changes, now
 
     def _look(self, guard: Guard, *, leaves_mark: bool) -> None:
-        """The threads that need the system report its failures, so this one does not."""
+        """The tasks that need the system report its failures, so this one does not."""
         pipeline, self._has_failed = self._pipeline, True
         connector = connector_with_state(pipeline.config, self._system, pipeline.state)
         connector.term = self.worker.term

@@ -1,4 +1,4 @@
-"""A running hub: it takes and releases roles, and starts and stops their threads."""
+"""A running hub: it takes and releases roles, and starts and stops their tasks."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ class Hub:
         expect_witnesses(self.pipeline)
         self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
-        self._released: dict[str, list[Worker]] = {}  # their threads are still ending
+        self._released: dict[str, list[Worker]] = {}  # their tasks are still ending
         self._stopped, self._started = False, self.pipeline.clock.time()
         self._other_hubs = upgrade.OtherHubs(self.pipeline.state)
         self._awaited: list[str] = []  # the nodes that keep the state at an earlier format
@@ -222,7 +222,7 @@ class Hub:
         terms = self._coordination.terms(set(self._held), set(self._released))
         wanted, alone = set(terms), self._coordination.roles.alone
         if alone != self.pipeline.layouts.standing.alone and MERGE in self._held:
-            wanted.discard(MERGE)  # to start again with the threads that several hubs need
+            wanted.discard(MERGE)  # to start again with the tasks that several hubs need
         self._release(set(self._held) - wanted)
         starting = sorted(wanted - set(self._held) - set(self._released))
         roles = {*self._held, *starting}
@@ -242,7 +242,7 @@ class Hub:
         self._write_heartbeat()
 
     def _release(self, roles: set[str]) -> None:
-        """Stop the threads of these roles, and forget the roles whose threads have ended."""
+        """Stop the tasks of these roles, and forget the roles whose tasks have ended."""
         for role in roles:
             log.info("This node stops %s", f"running {role}" if role else "merging")
             self._released[role] = self._held.pop(role)
@@ -314,6 +314,6 @@ class Hub:
         self.pipeline.state.rows.put(state.HEARTBEATS + self.node.name, beat | self._coordination.heartbeat())
 
     def workers(self) -> dict[str, dict[str, Any]]:
-        """The state of each thread on this node, by names such as `stream/erp` and `out/cache.product`."""
+        """The state of each task on this node, by names such as `stream/erp` and `out/cache.product`."""
         of_roles = {worker.name: worker.status() for workers in list(self._held.values()) for worker in workers}
         return of_roles | self._coordination.workers()

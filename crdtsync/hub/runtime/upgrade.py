@@ -82,7 +82,7 @@ def raise_format(pipeline: Pipeline) -> None:
 
 
 def convert(pipeline: Pipeline, worker: Worker) -> Steps[None]:
-    """The job of a thread on the node that merges."""
+    """The job of a task on the node that merges."""
     started = pipeline.clock.monotonic()
     converted = any(_convert_slice(pipeline, entity) for entity in pipeline.config.entities)
     worker.succeeded()

@@ -11,5 +11,5 @@ A table's *model* is the table of the same entity in the system that `table_like
 |---------------|------------------------------------------------------------------|
 | `likeness`    | what a table should look like, given its model and the two flows |
 | `differences` | how a table differs from that, and the warnings about it         |
-| `keeper`      | the thread of one system that creates and alters its tables      |
+| `keeper`      | the task of one system that creates and alters its tables        |
 """

@@ -1,4 +1,4 @@
-"""The thread that creates and alters the tables of one system.  The system's other threads wait for its first look."""
+"""The task that creates and alters the tables of one system.  The system's other tasks wait for its first look."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Known(Struct):
 
 
 def with_table_keeper(pipeline: Pipeline, system: str, workers: list[Worker]) -> list[Worker]:
-    """The threads of a system, which have not started yet, and a keeper if its flows need one."""
+    """The tasks of a system, which have not started yet, and a keeper if its flows need one."""
     flows = [flow for flow in pipeline.config.flows_of(system) if flow.outbound and not flow.dry_run]
     flows = [flow for flow in flows if flow.table_like or flow.all_columns]
     if not flows or not new_connector(pipeline.config, system).can("catalogue"):

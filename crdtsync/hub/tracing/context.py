@@ -16,7 +16,7 @@ from crdtsync.hub.connector import Event, Write
 PARENT, STATE = "traceparent", "tracestate"
 HISTORY_MAX = 8  # contexts that a record keeps for the links of coalesced edits
 
-# The trace headers of the batch that this thread is writing, for requests that carry several records.
+# The trace headers of the batch that this task is writing, for requests that carry several records.
 batch_headers: ContextVar[Mapping[str, str] | None] = ContextVar("batch_headers", default=None)
 
 

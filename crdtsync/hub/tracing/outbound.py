@@ -20,7 +20,7 @@ OUTCOMES = {"ok": "delivered", "retry": "retry", "stale": "stale", "rejected": "
 
 
 class DeliverySpans:
-    """Only the flow's own thread uses it."""
+    """Only the flow's own task uses it."""
 
     def __init__(self, tracer: Tracer, store: State, flow: Flow) -> None:
         self._tracer, self._store, self._flow = tracer, store, flow

@@ -10,7 +10,7 @@ the background within a budget.  After a gap, one runs at once and at full speed
 
 | module        | job                                                                 |
 |---------------|---------------------------------------------------------------------|
-| `verifier`    | the thread of one system: chooses the next flow, and watches epochs |
+| `verifier`    | the task of one system: chooses the next flow, and watches epochs   |
 | `schedule`    | when a flow's next pass is due                                      |
 | `budget`      | how long a pass rests between its steps                             |
 | `timing`      | how it waits for the changes that are in flight                     |

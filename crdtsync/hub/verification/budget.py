@@ -24,7 +24,7 @@ class Budget:
 
 
 class Pace:
-    """Measures the steps of one pass, on its own thread."""
+    """Measures the steps of one pass."""
 
     def __init__(self, budget: Budget, clock: Clock) -> None:
         self._budget, self._clock = budget, clock
