@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any
 
@@ -21,12 +21,13 @@ TRAP_CHANCE = 0.25  # that a fault which waits for a call or a commit strikes at
 FAILING_COMMITS = 0.25  # their share while the store fails
 
 
-def draw_fault(random: Random, kinds: tuple[str, ...], nodes: list[str], at: float) -> Action:
-    """The first node is hit most often, since it runs the systems."""
-    impossible = "hub restore" if len(nodes) > 1 else "partition"
-    kind = random.choice([kind for kind in kinds if kind != impossible])
-    node = random.choice([nodes[0], *nodes[:1], *nodes])
-    return Action(at, kind, {"node": node, "seconds": random.choice(FAULT_SECONDS)}, is_fault=True)
+def draw_faults(random: Random, kinds: tuple[str, ...], nodes: list[str], times: list[float]) -> Iterator[Action]:
+    """The first node is hit most often, since it runs the systems.  A hub is restored at most once, and only alone."""
+    left_out = {"hub restore" if len(nodes) > 1 else "partition"}
+    for at in times:
+        kind, node = random.choice([kind for kind in kinds if kind not in left_out]), random.choice([nodes[0], *nodes])
+        left_out |= {kind} & {"hub restore"}
+        yield Action(at, kind, {"node": node, "seconds": random.choice(FAULT_SECONDS)}, is_fault=True)
 
 
 class Hosts:
@@ -165,8 +166,8 @@ class Hosts:
             if machine.hub is not None:
                 self._world.trace(f"FAULT {machine.name} is restored from its backup of {seconds} s ago")
                 self._world.count("fault: hub restore")
-                self._world.node_faults.append(NodeFault("hub restore", machine.name, taken, self._world.clock.time()))
                 self._stop(machine)
+                self._world.node_faults.append(NodeFault("hub restore", machine.name, taken, self._world.clock.time()))
                 machine.node = self._cluster.restore(machine.name, backup)
                 self._start(machine)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from random import Random
 
-from crdtsync.devtools.hub_sim.hosts import FAILOVER_AFTER, NAMES, Hosts, draw_fault
+from crdtsync.devtools.hub_sim.hosts import FAILOVER_AFTER, NAMES, Hosts, draw_faults
 from crdtsync.devtools.hub_sim.plan import FAULTS_MIN, WRITES_MIN, Action, Plan
 from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Scenario, Violation
 from crdtsync.devtools.hub_sim.scenarios import ROTATION, SCENARIOS
@@ -31,10 +31,8 @@ def draw(seed: int, scenario: str = "") -> Plan:
     draft = SCENARIOS[name].draw(random, nodes)
     writes = [action for action in draft.actions if not action.is_fault]
     assert len(writes) >= WRITES_MIN, f"{name} has drawn only {len(writes)} writes"
-    faults = [
-        draw_fault(random, draft.node_faults, nodes, max(random.choice(writes[:-10]).at - 0.001, 0))
-        for _ in range(random.randint(FAULTS_MIN - 1, FAULTS_MIN + 2))
-    ]
+    times = [max(write.at - 0.001, 0) for write in random.sample(writes[:-10], FAULTS_MIN + random.randint(-1, 2))]
+    faults = list(draw_faults(random, draft.node_faults, nodes, times))
     hub_file = f"[hub]\nfailover_after = {FAILOVER_AFTER}\n{draft.hub_settings}\n{draft.hub_file}"
     return Plan(seed, name, len(nodes), hub_file, draft.setup, sorted(draft.actions + faults, key=lambda each: each.at))
 

@@ -22,6 +22,7 @@ from crdtsync.hub.operations import status, views
 
 CONNECTION_FAULTS = ("lost response", "failed commit", "outage")
 LOG_FAULTS = ("lost log", "database failover", "database restore")
+WITHOUT_RESTORE = tuple(kind for kind in NODE_FAULTS if kind != "hub restore")
 LOCK_SECONDS = 0.005  # after which an application tries again to write to a database that the hub has locked
 
 
@@ -71,6 +72,7 @@ class Tables(Scenario):
         self.cache, self.feed = Cache(world.network), Queue(world.network)
         self.servers = {**self.databases, CACHE: self.cache, FEED: self.feed}
         self.unfinished = 0  # actions that wait for a lock, and faults that have yet to end
+        self._chosen_rows: dict[str, float] = {}  # by tag, when the operator last chose one system's row
         for name, server in self.servers.items():
             world.network[name], server.page_rows = server, layout.page_rows
         for name in [SOURCE, *(layout.systems("both")[1:] if layout.is_prefilled else ())]:
@@ -151,6 +153,8 @@ class Tables(Scenario):
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """The operator knows what has really happened."""
+        if conflict["kind"] == "creation":
+            return self._choose_row(conflict)
         if not conflict["flow"]:
             return self._later_side(conflict)
         system = conflict["flow"].partition(".")[0]
@@ -158,6 +162,16 @@ class Tables(Scenario):
             return {"side": "hub" if self.layout.directions[system] == "both" else system}
         sides = {"deletions": system, "removals": "hub", "existing": "hub", "gap": "hub"}
         return {"side": sides[conflict["kind"]]} if conflict["kind"] in sides else None
+
+    def _choose_row(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
+        """A restored hub has forgotten that it copied a row, and asks.  Any other has no reason to."""
+        if all(fault.kind != "hub restore" for fault in self.world.node_faults):
+            return None
+        system = conflict["sides"][0]["system"]
+        for row in self.databases[system].rows(conflict["entity"]):
+            if str(row["id"]) == conflict["key"]:
+                self._chosen_rows[row["tag"]] = self.world.clock.time()
+        return {"side": system}
 
     def _later_side(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """For two edits of a field that a restored hub cannot order."""
@@ -218,7 +232,7 @@ class Tables(Scenario):
         return letters or [f"the status says: {problem}" for problem in status.status(state)["problems"]]
 
     def check(self) -> None:
-        oracle = Oracle(self.layout, self.databases, self.agreed_rows(), self.world.count)
+        oracle = Oracle(self.layout, self.databases, self.agreed_rows(), self.world, self._chosen_rows)
         for tag in list(oracle.steps):
             if self.is_ordinary(tag):
                 oracle.check_row(tag)

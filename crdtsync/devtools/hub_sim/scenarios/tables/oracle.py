@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from crdtsync.devtools.hub_sim.scenario import Violation
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, Step, present_rows, steps_by_tag
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import NOTE, REFERENCE, Layout
 from crdtsync.devtools.hub_sim.systems import Database
+from crdtsync.devtools.hub_sim.world import World
+
+UNREAD_SECONDS = 3  # for which a change may have waited in its log when the hub was backed up, as after an outage
 
 
 class Oracle:
@@ -19,9 +22,12 @@ class Oracle:
         layout: Layout,
         databases: Mapping[str, Database],
         agreed: Mapping[str, list[Row]],
-        count: Callable[[str], None],
+        world: World,
+        chosen_rows: Mapping[str, float],
     ) -> None:
-        self._layout, self._agreed, self._count = layout, agreed, count
+        """`chosen_rows` says when the operator chose one system's row, and so gave up the others' edits."""
+        self._layout, self._agreed, self._count, self._chosen_rows = layout, agreed, world.count, chosen_rows
+        self._hub_restores = [fault for fault in world.node_faults if fault.kind == "hub restore"]
         self._sources = layout.systems("in", "both")
         self.steps = steps_by_tag(databases)
         self.rows = {name: present_rows(database, layout.tables) for name, database in databases.items()}
@@ -29,6 +35,10 @@ class Oracle:
     def writes(self, tag: str) -> list[Step]:
         """The applications' writes that the hub has to pass on."""
         return [step for step in self.steps[tag] if step.by == "application" and step.system in self._sources]
+
+    def _is_forgotten(self, step: Step) -> bool:
+        """Whether the backup from which the hub was restored may lack it, and the database's log too."""
+        return any(fault.start - UNREAD_SECONDS < step.time < fault.end for fault in self._hub_restores)
 
     def check_row(self, tag: str) -> None:
         """Raises Violation."""
@@ -85,6 +95,9 @@ class Oracle:
     def _is_creation_missed_too(self, deletion: Step) -> bool:
         """Limits: "A database deletes a row that the hub has just created there, both are in a gap"."""
         first = next(step for step in self.steps[deletion.tag] if step.system == deletion.system)
+        copies = (step for step in self.steps[deletion.tag] if step.by == "hub" and step.before is None)
+        if not self._layout.local_ids and any(map(self._is_forgotten, copies)):
+            return True  # A restored hub: "such a row can return, since the deleted one may have been another".
         return first.by == "hub" and first.missed_at is not None and deletion.missed_at is not None
 
     # -- values
@@ -117,8 +130,12 @@ class Oracle:
         """An edit that only verification finds "counts as made then, so it can win against a later edit" elsewhere."""
         for number, edit in enumerate(edits):
             later = [each for each in edits[number + 1 :] if not self._may_be_gone(tag, column, each)]
-            if not later or (edit.missed_at and all(each.system != edit.system for each in later)):
+            if not later:
                 yield edit
+            elif all(each.system != edit.system for each in later):
+                is_chosen = later[-1].time < self._chosen_rows.get(tag, 0) + UNREAD_SECONDS
+                if edit.missed_at or self._is_forgotten(edit) or is_chosen:
+                    yield edit
 
     def _may_be_gone(self, tag: str, column: str, edit: Step) -> bool:
         """Whether a fault may have removed every trace of an edit."""

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from crdtsync.devtools.hub_sim.plan import WRITES_MIN, Action
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
+from crdtsync.devtools.hub_sim.scenario import Draft
 from crdtsync.devtools.hub_sim.scenarios.tables import base
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write, draw_write, times
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows
@@ -65,7 +65,7 @@ class Renames(base.Tables):
         choices = [("lost log", system) for system in layout.systems("both") if system != SOURCE]
         faults = base.draw_faults(random, writes, choices, random.choice([0, 0, 1]))
         # A change of key that the hub has missed looks like a deletion and a creation, so the source keeps its log.
-        node_faults = (*(kind for kind in NODE_FAULTS if kind != "hub restore"), *["failed store commit"] * 5)
+        node_faults = (*base.WITHOUT_RESTORE, *["failed store commit"] * 5)
         actions = writes + faults + base.draw_connection_faults(random, writes, layout)
         return base.draft_of(layout, nodes, actions, node_faults)
 

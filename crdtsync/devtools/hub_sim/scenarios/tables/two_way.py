@@ -6,7 +6,7 @@ from random import Random
 from typing import ClassVar
 
 from crdtsync.devtools.hub_sim.plan import WRITES_MIN, Action
-from crdtsync.devtools.hub_sim.scenario import Draft
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
 from crdtsync.devtools.hub_sim.scenarios.tables import base
 from crdtsync.devtools.hub_sim.scenarios.tables.application import draw_write, times
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import RELATED, SOURCE, Layout
@@ -44,7 +44,9 @@ class SharedKeys(base.Tables):
         writes = draw_writes(random, layout, first=3 if layout.is_prefilled else 0.2)
         choices = [(kind, system) for kind in base.LOG_FAULTS for system in layout.systems("both")]
         faults = base.draw_faults(random, writes, choices, random.choice([0, 1]))
-        return base.draft_of(layout, nodes, writes + faults + base.draw_connection_faults(random, writes, layout))
+        actions = writes + faults + base.draw_connection_faults(random, writes, layout)
+        # If a database and the hub both forget the same seconds, nothing is left to tell what happened in them.
+        return base.draft_of(layout, nodes, actions, base.WITHOUT_RESTORE if faults else NODE_FAULTS)
 
 
 class LocalIds(SharedKeys):

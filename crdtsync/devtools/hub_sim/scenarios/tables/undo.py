@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Violation
+from crdtsync.devtools.hub_sim.scenario import Draft, Violation
 from crdtsync.devtools.hub_sim.scenarios.tables import base
 from crdtsync.devtools.hub_sim.scenarios.tables.application import RESERVED, Write
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows
@@ -39,7 +39,7 @@ class Undo(base.Tables):
         writes = draw_writes(random, layout)
         mistake = Action(random.choice(writes[10:50]).at, "mistake", {"system": SOURCE}, is_fault=True)
         actions = [*writes, mistake, *base.draw_connection_faults(random, writes, layout)]
-        return base.draft_of(layout, nodes, actions, tuple(kind for kind in NODE_FAULTS if kind != "hub restore"))
+        return base.draft_of(layout, nodes, actions, base.WITHOUT_RESTORE)
 
     def __init__(self, world: World, plan: Plan) -> None:
         super().__init__(world, plan)
