@@ -1,4 +1,4 @@
-"""Follows a connector's stream and polls it.  A page and its position are on disk before it is acknowledged."""
+"""Follows a connector's stream and polls it.  A page is on disk, here and at a standby, before it is acknowledged."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.rereads import read_again
 from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.kit.connector_faults import check_page
+from crdtsync.hub.logs.standbys import is_replicated
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.records.generated_keys import note_generated_keys
 from crdtsync.hub.store import state
@@ -25,6 +26,7 @@ from crdtsync.hub.tasks.worker import WAKE, Worker
 log = logging.getLogger("crdtsync.hub")
 
 POLL_SPACING = 0.5  # s at least between polls on demand
+STANDBY_LOOK = 0.02  # s
 
 Method = Literal["stream", "poll"]
 
@@ -45,6 +47,7 @@ class PageReader:
         self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
         self.unstarted = set(methods)  # those that have not yielded a page yet
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
+        self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
         self.reports_backlog = False
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
@@ -98,6 +101,8 @@ class PageReader:
                     self._note_progress(worker, page, until)
                 worker.succeeded()
                 self.unstarted.discard(method)
+                if method == "stream" and not (yield from self._await_standby(worker, page)):
+                    return False
                 if worker.paused and not page.unfinished:
                     return False
                 if page.events:
@@ -113,11 +118,33 @@ class PageReader:
         self.unstarted.discard(method)
         return True
 
+    def _await_standby(self, worker: Worker, page: Page) -> Steps[bool]:
+        """Returns whether the stream may go on, which acknowledges the page."""
+        pipeline = self._pipeline
+        if pipeline.layouts.standing.alone or pipeline.config.partition is not None:
+            return True
+        self._is_unreplicated |= bool(page.events) and not worker.connector.marks_own_writes
+        if self._is_unreplicated and page.acknowledges:
+            token = self._store.bucket.token()
+            while not is_replicated(self._store, pipeline.config.systems[self._system], token):
+                if worker.stopping:
+                    return False
+                yield STANDBY_LOOK
+            self._is_unreplicated = False
+        return True
+
     def _begin(self, method: Method, worker: Worker) -> Any:
         """Call it before the first page of a connection.  Returns the stored position."""
         if method == "stream" and worker.connector.can("transaction"):
             self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
-        note_generated_keys(self._store, worker.connector)
+        ambiguous, routes = note_generated_keys(self._store, worker.connector), self._pipeline.routes.values()
+        moved = {route.flow.entity for route in routes if route.moves_rows and route.flow.system != self._system}
+        worker.details["warnings"] = [
+            f"{flow.name}: {flow.resource} has no unique index on the flow's key. If two rows share a key and one "
+            "changes it, the rows in other systems move with it. `crdtsync hub check` shows how to add the index."
+            for flow in ambiguous
+            if flow.entity in moved
+        ]
         return self._store.rows.get(self._position_key(method))
 
     def _open(self, method: Method, position: Any, worker: Worker) -> Iterator[Page]:

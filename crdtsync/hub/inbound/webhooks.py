@@ -1,4 +1,4 @@
-"""Receives webhooks at /hooks/<system>.  A request is answered once its events are on disk; many share one sync."""
+"""Receives webhooks at /hooks/<system>.  A request is answered once its events are on disk, here and at a standby."""
 
 from __future__ import annotations
 
@@ -11,11 +11,12 @@ from urllib.parse import parse_qsl
 
 from crdtsync import errors
 from crdtsync.hub.config.checks import new_connector
-from crdtsync.hub.connector import Connector, Receipt, Request
+from crdtsync.hub.connector import Connector, Receipt, Request, Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.connector_faults import ConnectorBug, check_receipt, describe
 from crdtsync.hub.logs import queues
+from crdtsync.hub.logs.standbys import is_replicated
 from crdtsync.listener import content_coding
 from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.support import threads
@@ -25,6 +26,8 @@ log = logging.getLogger("crdtsync.hub")
 BODY_SECONDS = 30
 GATHER_SECONDS = 0.002
 RETRY_AFTER = b"5"
+STANDBY_SECONDS = 1.0  # for which an answer waits for a standby.  Senders give up after a few
+STANDBY_LOOK = 0.02  # s
 
 
 def _refusal(status: int, text: str) -> Receipt:
@@ -60,7 +63,8 @@ class Inbox:
             group, self._waiting, failure = self._waiting, [], None
             try:
                 self._store(group)
-                await asyncio.get_running_loop().run_in_executor(self._pool, self._pipeline.state.node.sync)
+                systems = {system for system, *_ in group}
+                await asyncio.get_running_loop().run_in_executor(self._pool, self._sync, systems)
             except Exception as error:
                 failure = error
             before, self._cpu = self._cpu, self._pipeline.clock.processor_time()
@@ -88,6 +92,19 @@ class Inbox:
             )
         for system in {system for system, _, poll, _ in group if poll}:
             queues.put(store, queues.inbox(system), {"poll": True})
+
+    def _sync(self, systems: set[str]) -> None:
+        """Raises Unavailable if no standby has the events.  They stay here, and their repeat does no harm."""
+        pipeline, store = self._pipeline, self._pipeline.state
+        store.node.sync()
+        if pipeline.layouts.standing.alone:
+            return
+        token, deadline = store.logs.bucket.token(), pipeline.clock.monotonic() + STANDBY_SECONDS
+        for system in systems:
+            while not is_replicated(store, pipeline.config.systems[system], token):
+                if pipeline.clock.monotonic() > deadline:
+                    raise Unavailable("No other hub has confirmed that it has the event.")
+                pipeline.clock.sleep(STANDBY_LOOK)
 
     def close(self) -> None:
         self._pool.shutdown(wait=False)
@@ -135,6 +152,8 @@ class WebhookApp:
         reading = {flow.system for flow in config.flows if flow.inbound}
         connectors = {name: new_connector(config, name) for name in config.systems if name in reading}
         self._connectors = {name: connector for name, connector in connectors.items() if connector.can("receive")}
+        for connector in self._connectors.values():
+            connector.clock = pipeline.clock
         self._last_time, self._timeout = 0.0, BodyTimeout()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
@@ -235,7 +254,7 @@ class WebhookApp:
                 return _refusal(503, "The inbox is full. Send it again later.")
             try:
                 await self.inbox.add(system, packed, receipt.poll)
-            except (errors.CrdtsyncError, OSError, RuntimeError) as error:  # the last if the hub has stopped
+            except (errors.CrdtsyncError, Unavailable, OSError, RuntimeError) as error:  # the last after a stop
                 log.warning("%s: cannot store a webhook: %s", system, error)
                 return _refusal(503, "The event cannot be stored now. Send it again later.")
         return receipt

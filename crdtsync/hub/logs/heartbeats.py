@@ -14,6 +14,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 AWAITED_SECONDS = 60  # for which a hub that has fallen silent makes the databases keep their logs
+TAKEOVER_TIMES = 4  # `failover_after`, within which a node that is cut off has given its roles up
 
 
 def times_seen(store: State) -> dict[str, float]:
@@ -21,14 +22,26 @@ def times_seen(store: State) -> dict[str, float]:
     return {node: beat["time"] for node, beat in store.rows.items(state.HEARTBEATS) if node != store.node.name}
 
 
-def standbys(store: State, system: System) -> list[dict[str, Any]]:
-    """The last heartbeats of the other nodes that may run a system."""
-    beats = store.rows.items(state.HEARTBEATS) if len(system.nodes) != 1 else ()
-    return [beat for node, beat in beats if node != store.node.name and (not system.nodes or node in system.nodes)]
+def standbys(store: State, system: System) -> dict[str, dict[str, Any]]:
+    """By node, the last heartbeats of the other nodes that may run a system."""
+    beats = store.rows.items(state.HEARTBEATS) if system.nodes != [store.node.name] else ()
+    return {node: beat for node, beat in beats if node != store.node.name and node in (system.nodes or [node])}
+
+
+def seen_by_standbys(store: State, system: System, seconds_min: float = 0) -> dict[str, float]:
+    """By node, the time of this node's last heartbeat that a standby has.
+
+    One that is silent counts for as long as it may be taking over, and at least for `seconds_min`.  A hub of release
+    0.2 does not say what it has seen, and does not count.
+    """
+    seen, now = {}, store.clock.time()
+    for node, beat in standbys(store, system).items():
+        moment = beat.get("seen", {}).get(store.node.name, -math.inf)
+        if not beat["stopped"] and moment > now - max(TAKEOVER_TIMES * beat.get("failover_after", 0), seconds_min):
+            seen[node] = moment
+    return seen
 
 
 def replicated_until(store: State, system: System) -> float:
-    """See `Connector.replicated_until`.  A hub of release 0.2 does not say what it has seen, and is not waited for."""
-    beats = [beat for beat in standbys(store, system) if not beat["stopped"]]
-    seen = [beat.get("seen", {}).get(store.node.name, -math.inf) for beat in beats]
-    return min((moment for moment in seen if moment > store.clock.time() - AWAITED_SECONDS), default=math.inf)
+    """See `Connector.replicated_until`."""
+    return min(seen_by_standbys(store, system, AWAITED_SECONDS).values(), default=math.inf)

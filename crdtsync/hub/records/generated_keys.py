@@ -13,13 +13,22 @@ def _key(flow: Flow) -> str:
     return state.GENERATED + state.digest(flow.entity, flow.link)
 
 
-def note_generated_keys(store: State, connector: Connector) -> None:
-    """Ask a database about the tables that the hub reads.  Call it before their events are applied."""
+def note_generated_keys(store: State, connector: Connector) -> list[Flow]:
+    """Ask a database about the tables that the hub reads.  Call it before their events are applied.
+
+    Returns the flows whose key several rows may share.
+    """
+    ambiguous = []
     for flow in connector.flows if connector.can("catalogue") else ():
         if flow.inbound and not flow.movements and (table := connector.catalogue().table(flow.resource)) is not None:
+            columns = {name.lower() for name in key_columns(flow)}
             is_generated = any(column.generated and column.name in key_columns(flow) for column in table.columns)
             if is_generated != store.rows.get(_key(flow)):
                 store.rows.put(_key(flow), is_generated)
+            is_unique = any(columns.issuperset(map(str.lower, key)) for key in table.keys)
+            if not (is_unique or flow.where or flow.transform or getattr(flow.options, "mode", "") == "outbox"):
+                ambiguous.append(flow)
+    return ambiguous
 
 
 def has_generated_key(store: State, flow: Flow) -> bool:
@@ -27,6 +36,9 @@ def has_generated_key(store: State, flow: Flow) -> bool:
 
 
 def guards_creations(store: State, reader: Flow) -> bool:
-    """Whether a creation must leave alone a row that has its key.  The flow then reads that row sooner or later."""
-    may_be_generated = store.rows.get(_key(reader), True)
-    return reader.backfill and not (reader.where or reader.transform) and may_be_generated
+    """Whether a creation must leave alone a row that has its key."""
+    return bool(store.rows.get(_key(reader), reads_all_rows(reader)))
+
+
+def reads_all_rows(reader: Flow) -> bool:
+    return reader.backfill and not (reader.where or reader.transform)
