@@ -35,16 +35,18 @@ class Term:
         self.name, self.token, self.is_leased, self.is_lone, self.until = name, token, is_leased, is_lone, until
         self.fenced_systems: set[str] = set()  # for connectors that end the sessions of earlier terms only once
         self._clock, self._has_ended = clock, False
+        self._epoch = clock.time() - clock.monotonic()  # the time of day at which the monotonic clock was 0
 
     @property
     def is_over(self) -> bool:
-        if self._clock.monotonic() >= self.until:
+        """The monotonic clock stands still while the machine is suspended, so the time of day counts too."""
+        if self.until < math.inf and max(self._clock.monotonic(), self._clock.time() - self._epoch) >= self.until:
             self._has_ended = True
         return self._has_ended
 
     def extend(self, until: float) -> None:
         if not self.is_over:
-            self.until = until
+            self.until, self._epoch = until, self._clock.time() - self._clock.monotonic()
 
     def end(self) -> None:
         self._has_ended = True
