@@ -47,7 +47,8 @@ class Side:
 
     def __init__(self, world, node):
         self.world, self.bucket = world, node.bucket(world.bucket)
-        text = f"[hub]\nbucket = '{world.bucket}'\n[entities.item]" + "".join(map(system, SYSTEMS)) + FLOWS
+        text = f"[hub]\nbucket = '{world.bucket}'\n[entities.item]\n{world.entity}"
+        text += "".join(system(name, world.kinds.get(name, "Log")) for name in SYSTEMS) + FLOWS
         self.pipeline = Pipeline(node, parse(text))
         self.pipeline.layouts.take_standing(Standing(world.format, alone=False, systems=frozenset(SYSTEMS)))
         self.intakes = {name: Intake(self.pipeline, name) for name in SYSTEMS}
@@ -101,7 +102,8 @@ class Side:
 class World:
     """The record K is settled, and both nodes have it."""
 
-    def __init__(self, cluster, clock, format=2):
+    def __init__(self, cluster, clock, format=2, entity="", kinds=None):
+        self.entity, self.kinds = entity, kinds or {}
         self.cluster, self.clock, self.format, self.bucket = cluster, clock, format, next(BUCKETS)
         self.systems = {name: Database(clock, 0) for name in SYSTEMS}
         self.old, self.new = Side(self, cluster[0]), Side(self, cluster[1])
@@ -202,6 +204,59 @@ def test_a_deleted_record_does_not_return(world, in_order):
     assert world.everywhere(world.new) is None
 
 
+LEDGER = 'fields = { x = "lww", y = "lww", z = "lww", stock = "ledger" }'
+NEVER_SETTLED = {"a ledger": {"entity": LEDGER}, "a shop": {"kinds": {"b": "Shop"}}}
+
+
+@pytest.fixture(params=list(NEVER_SETTLED))
+def expanded(pair, clock, request):
+    world = World(pair, clock, **NEVER_SETTLED[request.param])
+    world.cut()
+    yield world
+    pair.heal()
+
+
+def test_a_stale_map_of_a_record_that_is_never_settled_is_no_services_edit(expanded, in_order):
+    """The late row may be that of a node which froze just as it stored the page."""
+    world = expanded
+    world.edit("a", x=1)
+    world.edit("a", x=0, y=2)
+    first, second = world.systems["a"].log[-2:]
+    in_order(lambda: world.old.apply("a", [first]), lambda: world.new.apply("a", [second]))
+    world.heal()
+    world.new.follow()
+    found = world.new.bucket.get("item:K")
+    assert (found["x"], found["y"], world.new.merged("K").store_edits) == (0, 2, {})
+
+
+def test_a_deleted_record_that_is_never_settled_does_not_return(expanded, in_order):
+    world = expanded
+    world.edit(QUEUE, z="queued")
+    world.systems["a"].change("K", None)
+    deletion = world.systems["a"].log[-1]
+    in_order(lambda: world.old.read(QUEUE), lambda: world.new.apply("a", [deletion]))
+    world.heal()
+    world.new.follow()
+    assert (world.new.bucket.get("item:K"), world.new.merged("K").exists) == (None, False)
+
+
+def test_a_join_keeps_the_movements_of_both_sides(pair, clock, in_order):
+    world = World(pair, clock, entity=LEDGER)
+    world.old.bucket.map("item:K").ledger("stock").count(10)
+    world.old.follow()
+    world.cut()
+
+    def sell(side, name, units):
+        side.bucket.map("item:K").ledger("stock").post(name, -units)
+        world.edit(QUEUE, z=name)
+        side.read(QUEUE)
+
+    in_order(lambda: sell(world.old, "first", 1), lambda: sell(world.new, "second", 2))
+    world.heal()
+    world.new.follow()
+    assert world.new.bucket.get("item:K")["stock"] == world.new.merged("K").values["stock"] == 7
+
+
 def test_a_late_deletion_is_carried_out(world, in_order):
     world.edit("b", y=1)
     world.systems[QUEUE].change("K", None)
@@ -290,7 +345,7 @@ def test_copies_are_kept_for_as_long_as_a_silent_hub_may_have_overwritten_their_
         concurrency.Concurrency(world.new.pipeline),
         time.time() + 1e5,
     )
-    rows.put(state.HEARTBEATS + "node0", {"time": time.time(), "stopped": False})
+    rows.put(state.HEARTBEATS + "node0", {"time": world.clock.time(), "stopped": False})
     upkeep.remove_copies(tomorrow)
     assert {page.node for page in world.new.copied()} == {"node1"}
     rows.put(state.HEARTBEATS + "node0", {"time": tomorrow, "stopped": False})

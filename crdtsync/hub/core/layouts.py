@@ -89,7 +89,7 @@ class Layouts(Mapping[str, Layout]):
             alone=standing.alone,
             writers=frozenset(flow.link for flow in writers),
             renames=standing.format >= 2 and standing.merging and self._runs_all(entity),
-            copies=may_settle and bool(links) and not standing.alone,
+            copies=standing.format >= 2 and standing.merging and bool(links) and not standing.alone,
             format=standing.format,
         )
 

@@ -1,8 +1,8 @@
-"""Short-lived copies of the rows that the merging node writes for records that can be settled.
+"""Short-lived copies of the rows that the merging node writes for its records.
 
-A settled row holds all links, and the store keeps only one of two rows that were written concurrently.  That happens at
-any failover, since the former node may have rows that it had not replicated.  So each batch also appends its rows to a
-page under a key of its own, from which `merge/reunion.py` gets back the row that has lost.
+The store keeps only one of two rows that were written concurrently, and merges two maps field by field.  That happens
+at any failover, since the former node may have rows that it had not replicated.  So each batch also appends its rows to
+a page under a key of its own, from which `merge/reunion.py` gets back the row that has lost.
 
 Each node has a *head*: by node, the id of the last page that its own rows take into account.  Two nodes have worked
 concurrently exactly if neither head covers the other.

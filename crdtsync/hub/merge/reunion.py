@@ -27,7 +27,7 @@ from crdtsync.hub.records.rivals import Rival
 from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.store import state
 
-NO_HISTORY = Rules({}, history=False)  # records with a link that has one are never settled, so they have no copies
+AS_IT_IS = Rules({}, history=False)  # for storing a link that some side has stored before, so that it fits its row
 NO_LINK = Link()
 
 
@@ -57,6 +57,7 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
     _choose_links(records, record, sides, latest)
     present = records.map_of(record.key)
     stale = _written_by_hubs(comparable(present, record.merged.values), shown, copied, latest.merged)
+    stale -= merger.fields.ledgers  # the store has joined their movements
     for side in () if record.merged.erased else sides:
         _add_edits(record.merged, side.merged)
     values = as_none(record.merged.values)
@@ -65,7 +66,7 @@ def reunite(work: Work, merger: Merger, record: Record, rivals: Sequence[Rival])
     record.touch(None)
     merger.merge(work, record)
     record.to_merge = False
-    _restore_map(record, present, stale)
+    _restore_map(record, present, stale, has_ledgers=bool(merger.fields.ledgers))
     if record.merged.version == latest.merged.version:
         _publish_again(records, record, shown.merged)
 
@@ -111,7 +112,7 @@ def _choose_links(records: EntityWork, record: Record, sides: Sequence[_Side], l
             is_stored = link == record.inherited.get(prefix, NO_LINK)
         record.links[prefix] = link
         if not is_stored or (records.layout.settles and link != NO_LINK):
-            record.dirty[prefix] = NO_HISTORY
+            record.dirty[prefix] = AS_IT_IS
 
 
 def _joined(links: Sequence[Link]) -> Link:
@@ -152,13 +153,14 @@ def _written_by_hubs(present: dict[str, Any], shown: _Side, copied: Sequence[_Si
     return stale | {name for name in differing if _has_no_copy(shown, copied) and has_same(shown.merged, name)}
 
 
-def _restore_map(record: Record, present: dict[str, Any], stale: set[str]) -> None:
+def _restore_map(record: Record, present: dict[str, Any], stale: set[str], *, has_ledgers: bool) -> None:
     """The merge has taken the stale fields for current."""
     values = record.merged.values
-    if stale & present.keys() - values.keys():
+    surplus = stale & present.keys() - values.keys()
+    if surplus and not (has_ledgers and record.merged.exists):
         record.delete, record.updates = True, dict(values)
-    else:
-        record.updates |= {name: values[name] for name in stale & values.keys()}
+    else:  # a new map would lack the movements, so a surplus field becomes null
+        record.updates |= {name: values.get(name) for name in surplus | (stale & values.keys())}
 
 
 def _publish_again(records: EntityWork, record: Record, shown: Merged) -> None:
