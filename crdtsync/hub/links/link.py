@@ -80,6 +80,17 @@ class Link(Struct, array_like=True):
         return self.exists or bool(self.known.get(EXISTS)) or is_unechoed or is_unanswered
 
     @property
+    def created_at(self) -> Time:
+        """The time of the last creation or deletion of the record that the system has made or was given."""
+        return max(time_of(self.edits.get(EXISTS)), self.written.get(EXISTS, Written()).time)
+
+    @property
+    def has_unanswered_creation(self) -> bool:
+        """Whether a system with an exact log has neither confirmed nor refused the hub's creation of the record."""
+        written = self.written.get(EXISTS)
+        return self.may_exist and not (self.exists or self.refused) and written is not None and bool(written.value)
+
+    @property
     def deleted_since_creation(self) -> bool:
         """Whether the system has deleted the record, and the hub has not set out to create it again."""
         written = self.written.get(EXISTS)

@@ -19,7 +19,7 @@ from crdtsync.hub.merge.publishing import Earlier, publish, withdrawal
 from crdtsync.hub.merge.service_edits import ServiceEdits, comparable, restore_map
 from crdtsync.hub.merge.totals import Total
 from crdtsync.hub.merge.undated import UNDATED, UndatedEdits
-from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Winner, is_parking_key
+from crdtsync.hub.records.merged import WHOLE_RECORD, Decision, Former, Winner, is_parking_key
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import POLICIES, STORE
@@ -109,6 +109,10 @@ class Merger:
             for change in publish(record, earlier if existed else None, levels):
                 change.was_withdrawn = merged.withdrawn != has_turned
                 records.changes.append(change)
+        if existed and not merged.exists and records.layout.format >= 2:
+            merged.former = Former(merged.version, sorted({*before, *merged.dropped_fields} - self.fields.ledgers))
+        elif merged.former and not merged.dropped_fields:
+            merged.former = None
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
 

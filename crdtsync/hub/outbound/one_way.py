@@ -15,9 +15,10 @@ from crdtsync.hub.core.pages import Invalid, Item, PackedItem, Plan
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit.packed import PackedWrite
 from crdtsync.hub.kit.spelling import plain_form
+from crdtsync.hub.logs import cursors
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import compiled_builder, item_for
-from crdtsync.hub.records.merged import VERSION_STEP, Published
+from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.stored import read_merged, read_published
 from crdtsync.hub.records.work import Work
@@ -66,7 +67,8 @@ class OneWay:
         extra = 1 + self._rows.get(state.FORCED + self._flow.name, 0) % (VERSION_STEP - 1) if force else 0
         built = [None] * len(keys) if force else self._built(keys, rows)
         items = [
-            item or self._planned(key, row, extra, force) for key, row, item in zip(keys, rows, built, strict=True)
+            item if item and row and FORMER_MARK not in row else self._planned(key, row, extra, force)
+            for key, row, item in zip(keys, rows, built, strict=True)
         ]
         return Plan([item for item in items if item is not None], placed=placed)
 
@@ -82,12 +84,20 @@ class OneWay:
         record = read_published(row)
         if not record.version or (not record.exists and self._has_moved_away(key, row, force)):
             return None
+        if record.exists and row and FORMER_MARK in row:
+            record.values |= dict.fromkeys(self._leftovers(read_merged(row)))
         item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
         if item is not None:
             item.write.version += extra
             item.write.forced = force
             item.write.id = f"{self._id}-{state.short_digest(key)}-{item.write.version:x}"
         return item
+
+    def _leftovers(self, merged: Merged) -> list[str]:
+        """The fields that the target keeps of a deleted record, if this write takes the place of the deletion."""
+        store, former = self._pipeline.state, merged.former
+        cursor = former and self._flow.deletes and cursors.load(store, self._flow.name, self._route.fingerprint)
+        return merged.dropped_fields if former and cursor and cursors.may_lack(store, cursor, former.version) else []
 
     def _has_moved_away(self, key: str, row: bytes | None, force: bool) -> bool:
         """A key that a row has left needs no deletion.  One that the target may take for the new key must have none."""

@@ -126,6 +126,8 @@ class TwoWay:
         values = self._mapper.select(merged.values)
         if not link.exists:
             return {**values, EXISTS: True} if flow.creates and (flow.deletes or not link.known) else {}
+        if merged.former and link.created_at <= merged.deleted_at:  # the system has never got the deletion
+            values |= self._mapper.select(dict.fromkeys(merged.dropped_fields))
         lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
         lacking |= {name: level for name, level in levels.items() if level is not None}
         return {name: value for name, value in lacking.items() if not merged.held_in(flow.link, name)}

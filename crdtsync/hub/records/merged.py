@@ -18,6 +18,7 @@ VERSION_STEP = 1000  # the numbers in between are for deliveries that an operato
 HOLDING = ("manual", "review", "error", "creation")  # kinds of open conflict that freeze a field
 WHOLE_RECORD = "*"  # in place of a field, for a conflict about all of them
 PARKING = "~moving-"  # starts the key of a parked record; see `merge/renaming.py`
+FORMER_MARK = b"~former"  # shows without decoding that a row may have a `Former`
 
 
 def next_version(version: int, now: float) -> int:
@@ -44,6 +45,14 @@ class Moved(Struct, array_like=True, frozen=True):
     key: str
     version: int
     link: str = ""  # its prefix
+
+
+class Former(Struct, array_like=True, frozen=True):
+    """What a record had when it was deleted."""
+
+    version: int  # of the deletion
+    names: list[str]  # of its fields
+    mark: bytes = FORMER_MARK
 
 
 class Winner(Struct, array_like=True, gc=False):
@@ -93,6 +102,7 @@ class Provenance(Struct, array_like=True):
     last_settled: bytes | None = None
     moved: Moved | None = None
     withdrawn: bool = False
+    former: Former | None = None
 
 
 class Merged(Published):
@@ -108,6 +118,12 @@ class Merged(Published):
     last_settled: bytes | None = None  # the record's row before it expanded
     moved: Moved | None = None
     withdrawn: bool = False  # it exists, but its row has left a flow's filter, so one-way flows take it for deleted
+    former: Former | None = None
+
+    @property
+    def dropped_fields(self) -> list[str]:
+        """Those that it had before it was deleted and created again.  A system that missed the deletion has them."""
+        return [name for name in self.former.names if name not in self.values] if self.former else []
 
     def open_conflict(self, name: str) -> str:
         """The kind of the open conflict about a field, or ""."""
@@ -148,9 +164,10 @@ class Merged(Published):
             self.last_settled,
             self.moved,
             self.withdrawn,
+            self.former,
         )
-        # A hub of format 1 refuses the last two fields.
-        packed = codec.pack(provenance if self.moved or self.withdrawn else astuple(provenance)[:-2])
+        # A hub of format 1 refuses the last three fields.
+        packed = codec.pack(provenance if self.moved or self.withdrawn or self.former else astuple(provenance)[:-3])
         is_shown = self.exists and not self.withdrawn
         row = [self.version, self.time, self.correlation, is_shown, self.erased, self.values, packed]
         traces = self.current_traces()

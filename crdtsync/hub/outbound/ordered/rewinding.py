@@ -15,8 +15,8 @@ from crdtsync.hub.identity.restores import is_before_recovery
 from crdtsync.hub.links.edit import UNKNOWN
 from crdtsync.hub.logs.change_log import Change, ChangedRecord
 from crdtsync.hub.outbound.ordered.window import Share, surviving_pages
-from crdtsync.hub.records.merged import VERSION_STEP, Merged
-from crdtsync.hub.records.stored import read_published, read_version
+from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged
+from crdtsync.hub.records.stored import read_merged, read_published, read_version
 from crdtsync.hub.store import compiled, state
 
 Rows = list[bytes | None]
@@ -117,6 +117,7 @@ def _rewound(row: bytes | None, earlier: _Earlier, last: Change | None) -> bytes
         return None
     values = earlier.values if earlier.is_complete else now.values | earlier.values
     values = {name: value for name, value in values.items() if value is not UNKNOWN}
-    if last is None:
-        return Merged(earlier.next_version - VERSION_STEP, now.time, now.correlation, exists, False, values).pack()
-    return Merged(last.version, last.time, last.correlation, exists, False, values).pack()
+    former = read_merged(row).former if row and FORMER_MARK in row else None
+    version = earlier.next_version - VERSION_STEP if last is None else last.version
+    cause = last or now
+    return Merged(version, cause.time, cause.correlation, exists, False, values, former=former).pack()
