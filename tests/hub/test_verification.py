@@ -114,6 +114,10 @@ def report_gap(memory, kind):
     memory.pages = [Page(gaps=[Gap("The log has a gap.", kind)], rescan=kind == "lost")]
 
 
+def open_conflicts(running):
+    return list(views.conflict_log(running.pipeline.state, status="open"))
+
+
 def question(running):
     until(lambda: verification(running, "erp")["state"] == "decision")
     (conflict,) = views.conflict_log(running.pipeline.state, status="open")
@@ -306,7 +310,11 @@ def test_records_that_a_changed_key_leaves_behind_are_not_deleted_unasked(start,
     running.stop()
     running.config.flows[0].key = "price"
     with type(running)(running.node, running.config) as again:
-        assert "Records that are gone from erp: 10." in question(again)["reason"]  # "00" to "09" are now "0" to "9"
+        until(lambda: open_conflicts(again))
+        (changed,) = open_conflicts(again)  # "00" to "09" are now "0" to "9"
+        assert "Their rows would become second records." in changed["why"] and not systems["cache"].get("0")
+        actions.resolve(again.pipeline.state, changed["id"], side="erp", by="test", reason="It is meant.")
+        until(lambda: any("Records that are gone from erp: 10." in row["reason"] for row in open_conflicts(again)))
         assert systems["cache"].get("00")
 
 
@@ -803,6 +811,8 @@ def test_a_row_of_the_hubs_that_is_gone_after_a_gap_was_deleted_unless_a_failove
     erp.answer = lambda write: None
     del erp.records["", "new"]
     report_gap(erp, kind)
+    if stays:
+        decide(running, "hub")
     until(lambda: bool(erp.get("new")) == bool(branch.get("new")))
     await_healthy(running)
     assert bool(erp.get("new")) == bool(branch.get("new")) == bool(systems["cache"].get("new")) == stays
@@ -833,6 +843,8 @@ def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, system
     erp.lag = 0
     until(lambda: verification(running, "erp")["state"] == "failed")
     erp.hides_rows = False
+    until(lambda: open_conflicts(running))  # without an answer, the edit may as well be from before the branch's
+    actions.resolve(running.pipeline.state, open_conflicts(running)[0]["id"], side="erp", by="test", reason="Later.")
     until(lambda: branch.get("01", "name") == "Edited after the hub's write")
     branch.put("02", name="Desk")
     until(lambda: erp.get("02", "name") == "Desk")

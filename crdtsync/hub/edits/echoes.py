@@ -84,7 +84,7 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
     """Note the values of a snapshot that the hub has probably written.  Returns whether there are any."""
     link, merged = work.link(record, route.link_prefix), record.merged.values
     if not snapshot[EXISTS]:
-        return _take_lost_creation(link, gap)
+        return _take_lost_creation(link)
     written = link.written.keys() & merged.keys()
     unsure = {
         name: value
@@ -131,9 +131,9 @@ def _values_from_elsewhere(work: Work, route: Route, record: Record, gap: OpenGa
             yield change.new
 
 
-def _take_lost_creation(link: Link, gap: OpenGap) -> bool:
-    """A row that the hub has created is gone.  It was deleted, unless a failover may have lost the write."""
-    if not link.pending.get(EXISTS) or "failover" in gap.kinds:
+def _take_lost_creation(link: Link) -> bool:
+    """A row that the hub has created was deleted.  Verification asks first if the write may have been lost instead."""
+    if not link.pending.get(EXISTS):
         return False
     link.take_echo(EXISTS, True)
     link.pending = {}

@@ -20,7 +20,7 @@ class Filter:
 
     def __init__(self, route: Route, *, lists_records: bool) -> None:
         where = route.flow.where
-        self._route, self._flow, self._lists_records = route, route.flow, lists_records
+        self._route, self._flow, self.lists_records = route, route.flow, lists_records
         self._columns = set() if not where or expressions.FUNCTION.fullmatch(where) else expressions.roots(where)
 
     def is_stranger(self, work: Work, reading: Reading) -> bool:
@@ -65,7 +65,7 @@ class Filter:
         if not (self._flow.deletes and work.entity(self._flow.entity).layout.withdraws):
             return False
         is_complete = not reading.filtered or self._columns <= event.data.keys()
-        return is_complete and (self._lists_records or event.type == "update")
+        return is_complete and (self.lists_records or event.type == "update")
 
     def _is_unconfirmed(self, work: Work) -> bool:
         """Whether the flow has changed, and a verification has yet to judge the rows that it no longer selects."""

@@ -8,11 +8,12 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Finding, Invalid, Outcome, Reading
-from crdtsync.hub.edits import echoes, restores, slow_reads
+from crdtsync.hub.edits import echoes, slow_reads
 from crdtsync.hub.edits.filters import Filter
 from crdtsync.hub.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.edits.keys import KeyReader
 from crdtsync.hub.edits.overlaps import Overlaps
+from crdtsync.hub.edits.restores import Restores
 from crdtsync.hub.edits.settled import SettledEdits
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
@@ -24,6 +25,9 @@ from crdtsync.hub.store.pii import masked
 
 log = logging.getLogger("crdtsync.hub")
 
+TIME_VERSION_MIN = 1e9  # a version from here on is likely a time since 1970
+SCALE_RATIO = 500  # a version that is so many times lower than such a time is in another unit
+
 
 class RecordReader:
     """Reads the records of one flow."""
@@ -32,7 +36,7 @@ class RecordReader:
         """`routes` are those of all flows."""
         self._route, self._flow, self._validator = route, route.flow, validator
         self._fields = route.mapper.fields
-        self._filter, self._overlaps = filter, Overlaps(route)
+        self._filter, self._overlaps, self._restores = filter, Overlaps(route), Restores(route)
         self._key_changes = KeyChanges(route, routes)
         self._keys = KeyReader(route, self._key_changes, self._overlaps)
         self.settled = SettledEdits(route, validator)
@@ -89,7 +93,7 @@ class RecordReader:
         if reading.values is None and not gone:
             withdrawn = [record.name for record in records + left if self._filter.leave(work, record, reading)]
             return reading.finding(self._outcome(True) if withdrawn else "filtered", withdrawn)
-        snapshots = [(record, self._snapshot(work, record, reading)) for record in records]
+        snapshots = [(record, found) for record in records if (found := self._snapshot(work, record, reading))]
         if gone:
             snapshots, left = [], records + left
         elif not event.aliases and (left or reading.is_new_row):
@@ -128,18 +132,40 @@ class RecordReader:
             for link in links
         )
 
-    def _snapshot(self, work: Work, record: Record, reading: Reading) -> Snapshot:
-        """Raises Invalid if the entity's validation refuses it."""
+    def _snapshot(self, work: Work, record: Record, reading: Reading) -> Snapshot | None:
+        """None if it is left for verification.  Raises Invalid if it is refused, as by the entity's validation."""
         if reading.values is None:
             return {EXISTS: False}
-        known = work.link(record, self._route.link_prefix).known
-        snapshot = {**self._fields.seal(record.key, reading.values, known, record.merged.values), EXISTS: True}
-        arrival = reading.arrival
-        if arrival.event.type == "insert" and not (arrival.event.own or arrival.origin.attempts):
-            restores.check_insert(work, self._route, record, snapshot)
+        link, arrival = work.link(record, self._route.link_prefix), reading.arrival
+        snapshot = {**self._fields.seal(record.key, reading.values, link.known, record.merged.values), EXISTS: True}
+        if not (arrival.event.own or arrival.origin.attempts or arrival.origin.baseline):
+            self._check_scale(link, arrival)
+            self._check_revival(record, link, arrival)
         if self._validator.needed:
-            self._validate(work, record, reading.values, snapshot, reading.arrival.event.own)
-        return snapshot
+            self._validate(work, record, reading.values, snapshot, arrival.event.own)
+        if arrival.event.own or not (self._route.exact or arrival.event.type == "insert"):
+            return snapshot
+        return self._restores.screen(work, record, snapshot, arrival)
+
+    def _check_scale(self, link: Link, arrival: Arrival) -> None:
+        """A counter or seconds would lose to milliseconds for ever, and pass for late events."""
+        if self._route.exact or link.version < TIME_VERSION_MIN or not 0 < arrival.version * SCALE_RATIO < link.version:
+            return
+        if arrival.time > max((edit.time for edit in link.edits.values()), default=NEVER):
+            raise Invalid(
+                f"The event has the version {arrival.version}, and an earlier one of its record had {link.version}. "
+                "Have all producers use one scale of version, and send it again with a higher one."
+            )
+
+    def _check_revival(self, record: Record, link: Link, arrival: Arrival) -> None:
+        """Without a backfill, the first event of an old row looks like a creation."""
+        if self._flow.backfill or not self._filter.lists_records or arrival.event.type == "insert":
+            return
+        if not (record.merged.exists or link.known or link.written) and record.merged.deleted_at > NEVER:
+            raise Invalid(
+                f"{record.name} was deleted, and {self._flow.system} has changed a row that it may have had since "
+                "before then. Replay this event to create the record again, or delete the row and drop the event."
+            )
 
     def _validate(self, work: Work, record: Record, values: dict[str, Any], snapshot: Snapshot, own: bool) -> None:
         link = work.link(record, self._route.link_prefix)

@@ -1,16 +1,27 @@
 """Protects the hub's copy of a system that was restored, while the decision about it waits for a person.
 
 A restore sets sequences back, so a new row can get the key of one that the restore has removed.
+
+An event shows the whole row, and so also the fields that the restore has reverted.  A field that goes back to a value
+which the record has had is left for verification, which asks about it.
 """
 
 from __future__ import annotations
 
+from collections import deque
+
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.core.pages import Invalid
-from crdtsync.hub.links.edit import EXISTS, Snapshot
+from crdtsync.hub.core.pages import Arrival, Invalid
+from crdtsync.hub.links.edit import EXISTS, UNKNOWN, Snapshot
+from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import verifications
+from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
+
+REUSED = state.ROOT + "reused/"  # + digest of link and key: a new row has taken the key of a record that was lost
+EARLIER_VALUES_MAX = 1_000_000  # that are remembered, the latest first
 
 
 def is_undecided(work: Work, route: Route) -> bool:
@@ -19,17 +30,56 @@ def is_undecided(work: Work, route: Route) -> bool:
     return gap is not None and "restored" in gap.kinds
 
 
-def _may_reuse_keys(work: Work, route: Route) -> bool:
-    """The inserts into a table that was emptied are a reload, which brings the same records again."""
-    gap = verifications.open_gap(work.state, route.flow.name)
-    return gap is not None and "restored" in gap.kinds and "emptied" not in gap.kinds
+class Restores:
+    """Of one flow that reads a database."""
+
+    def __init__(self, route: Route) -> None:
+        self._route = route
+        self._earlier: set[int] = set()  # hashes of the values that records have had
+        self._earlier_since = 0.0  # the gap for which they were read
+
+    def screen(self, work: Work, record: Record, snapshot: Snapshot, arrival: Arrival) -> Snapshot | None:
+        """The part of a row that the restore cannot have reverted, or None if it has brought all of it back.
+
+        Raises Invalid if it is a new row, which would overwrite another one.
+        """
+        gap = verifications.open_gap(work.state, self._route.flow.name)
+        if gap is None or "restored" not in gap.kinds:
+            self._earlier, self._earlier_since = set(), 0
+            return snapshot
+        link, event = work.link(record, self._route.link_prefix), arrival.event
+        reused = REUSED + state.digest(self._route.link_prefix, record.key)
+        if arrival.origin.attempts:  # a person has replayed it
+            work.late[reused] = None
+            return snapshot
+        # The inserts into a table that was emptied are a reload, which brings the same records again.
+        is_new_row = (event.type == "insert" and "emptied" not in gap.kinds) or work.get(reused) == gap.since
+        if is_new_row and link.known.get(EXISTS) and not snapshot.items() <= link.known.items():
+            work.late[reused] = gap.since
+            raise Invalid(
+                f"{self._route.flow.system} was restored, and has given a new row the key of a record that it lost. "
+                "Give the row another key there, or replay this event to overwrite the record."
+            )
+        if arrival.origin.kind == "scan" or not self._route.exact:
+            return snapshot
+        if event.type == "update" and link.known.get(EXISTS) is False and not link.exists:
+            return None
+        self._read_earlier_values(work, gap.since)
+        return {name: value for name, value in snapshot.items() if not self._is_reverted(record, link, name, value)}
+
+    def _read_earlier_values(self, work: Work, since: float) -> None:
+        if since != self._earlier_since:
+            changes = (entry.change for entry in ChangeLog(work.state).entries(self._route.flow.entity))
+            hashes = (_hash(each.key, name, value) for each in changes for name, value in (each.old or {}).items())
+            self._earlier, self._earlier_since = set(deque(hashes, EARLIER_VALUES_MAX)), since
+
+    def _is_reverted(self, record: Record, link: Link, name: str, value: object) -> bool:
+        """Once an event since the restore has shown the field, its changes are edits."""
+        if link.known.get(name, UNKNOWN) in (value, UNKNOWN):
+            return False
+        is_unseen = link.synced <= self._earlier_since or name in link.versions
+        return is_unseen and _hash(record.key, name, value) in self._earlier
 
 
-def check_insert(work: Work, route: Route, record: Record, snapshot: Snapshot) -> None:
-    """Raises Invalid if a row that the system has just inserted would overwrite another one."""
-    known = work.link(record, route.link_prefix).known
-    if known.get(EXISTS) and not snapshot.items() <= known.items() and _may_reuse_keys(work, route):
-        raise Invalid(
-            f"{route.flow.system} was restored, and has given a new row the key of a record that it lost. "
-            "Give the row another key there, or replay this event to overwrite the record."
-        )
+def _hash(key: str, name: str, value: object) -> int:
+    return hash((key, name, repr(value)))

@@ -45,7 +45,9 @@ def compare(
     for mismatches in comparison.absent():
         for each in mismatches:
             lost.add(each.key)
-    doubt = "Other rows have their keys now." if replaced.rows and former.key != flow.key_paths else ""
+    doubt = ""
+    if former.key != flow.key_paths and (replaced.rows or (lost.rows and unknown)):
+        doubt = "Other rows have their keys now." if replaced.rows else "Their rows would become second records."
     harm = Harm("changed file", comparison.read - unknown + lost.rows, replaced.rows + lost.rows, doubt=doubt)
     return harm, [each for each in (replaced, lost) if each.rows]
 

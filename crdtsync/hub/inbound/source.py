@@ -166,7 +166,8 @@ class Source:
         gap = verifications.open_gap(self._pipeline.state, flow.name)
         state_time = gap.state_time if gap and self._pipeline.routes[flow.name].exact else 0
         for event in events:
-            event.resource, event.id, event.correlation = flow.resource or event.resource, "", "verification"
+            event.resource, event.id = flow.resource or event.resource, ""
+            event.correlation = verifications.CORRELATION
             if gap and event.deleted:
                 event.transaction = gap.transaction  # so that one undo takes all of a reload back
             elif state_time:

@@ -14,6 +14,8 @@ from crdtsync.hub.gate.policy import Cause
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
+CORRELATION = "verification"  # of the edits that a pass has found
+
 # See `Gap`.  `held`: the hub has held deletions back.
 GapKind = Literal["lost", "failover", "emptied", "cascaded", "restored", "held"]
 

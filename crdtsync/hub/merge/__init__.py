@@ -9,7 +9,7 @@ One node at a time merges, so nodes never fight over a field.
 | `policies`        | which of them wins                                                  |
 | `conflicts`       | the conflict log, and the conflicts that wait for a person          |
 | `creations`       | conflicts about a key that two databases have both generated        |
-| `undated`         | conflicts about edits whose order a restored hub cannot tell        |
+| `undated`         | conflicts about edits whose order the hub cannot tell               |
 | `service_edits`   | finds the edits that services have made through the store's API     |
 | `ledgers`         | counts, movements and levels                                        |
 | `renaming`        | moves a record to another key                                       |

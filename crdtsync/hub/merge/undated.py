@@ -1,7 +1,9 @@
-"""Edits whose order a restored hub cannot tell.  A person chooses between them, as under the policy `manual`.
+"""Edits whose order the hub cannot tell.  A person chooses between them, as under the policy `manual`.
 
 A log shows a whole row, and not which columns were set.  A restored hub has forgotten the values that it wrote after
 the copy was made.  It would take one for a part of the row's next update, and let it win against newer edits.
+
+An edit that verification finds in a database has no time.  It may be from any moment since the pass before.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from crdtsync.hub.merge.policies import Candidate
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.spec import Field
 
-UNDATED = "The hub was restored from an earlier copy, and cannot tell which of these values is the later one."
+UNDATED = "The hub has missed an edit or was restored, and cannot tell which of these values is the later one."
 
 
 class UndatedEdits:
@@ -21,6 +23,7 @@ class UndatedEdits:
 
     def __init__(self, routes: list[Route], conflicts: Conflicts) -> None:
         self._flows, self._conflicts = [route.flow.name for route in routes], conflicts
+        self._databases = {route.flow.link: route for route in routes if route.exact}
 
     def applies(self, record: Record, name: str, field: Field, candidates: list[Candidate], contested: bool) -> bool:
         """Whether the order of a field's last two edits is unknown, or a conflict about that is still open."""
@@ -28,11 +31,23 @@ class UndatedEdits:
             return False
         if record.merged.open_conflict(name) == "manual":
             return self._conflicts.open_policy(record, name) == field.merge
-        if not contested or not (state_time := self._state_time()):
+        if not contested:
             return False
         earlier, later = candidates[-2:]
+        if not (state_time := self._state_time()):
+            return self._may_be_older(record, name, later, earlier)
         # What the hub finds only in a row has the time of its state, and rightly loses to an edit from a log.
         return earlier.time > state_time or earlier.time == later.time == state_time
+
+    def _may_be_older(self, record: Record, name: str, found: Candidate, rival: Candidate) -> bool:
+        """Whether verification has found an edit that may have been made before its rival."""
+        route = self._databases.get(found.link)
+        if route is None or (link := record.links[route.link_prefix]).correlation != verifications.CORRELATION:
+            return False
+        if name in link.written and link.written[name].time >= rival.time:  # it has replaced the rival's value
+            return False
+        report = verifications.load_report(self._conflicts.store, route.flow.name, route.fingerprint)
+        return report is not None and bool(rival.time > (report.finished or report.since))
 
     def _state_time(self) -> float:
         """When the hub's restored state was last current.  It is 0 once the hub has read its sources again."""

@@ -141,7 +141,7 @@ def status(store: State) -> Row:
             f"Unexplained stock levels that wait for a person: {disputed:,}. See: crdtsync hub conflicts list"
         )
     if undated:
-        warnings.append(f"Edits that the restored hub cannot order: {undated:,}. See: crdtsync hub conflicts list")
+        warnings.append(f"Edits that the hub cannot order: {undated:,}. See: crdtsync hub conflicts list")
     found = {"problems": problems, "warnings": warnings, **found}
     if hub.partitions:
         found = totals.status(found, [_partition_status(store, number) for number in range(hub.partition_count)])

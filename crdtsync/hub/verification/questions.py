@@ -35,6 +35,8 @@ class Questions:
         self._gap, self._earlier = gap, earlier
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
         self.is_restore = "restored" in self._kinds
+        self.is_failover = "failover" in self._kinds
+        self.has_lost_changes = not self.is_restore and (self.is_failover or "lost" in self._kinds)
         self.is_cascade = self._kinds == ["cascaded"]  # the database has deleted the rows, as it was told to
         self._cause = self._cause_of(gap)
         self.answer: Answer = ""
@@ -78,8 +80,9 @@ class Questions:
         self._digest = state.digest(sorted(keys)) if verdict.action == "delay" else ""
         if verdict.action == "pass" or (verdict.action == "delay" and self._has_waited()):
             return "follow"
-        self._verdict, self._cascades, self._outside = verdict, reached, len(outside)
-        self._uncounted = keys if doubt else []
+        self._verdict, self._outside = verdict, self._outside + len(outside)
+        self._cascades += reached
+        self._uncounted += keys if doubt else []
         for key in keys:
             self._vanished.add(key)
         return ""

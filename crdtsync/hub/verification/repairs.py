@@ -60,6 +60,18 @@ class Repairs:
                 deliver_again(self._pipeline.state, writer.flow.name, some)
                 self.has_queued = True
 
+    def assume_created(self, keys: list[str]) -> None:
+        """Take unanswered creations for applied, so that they are not repeated before their absence is judged."""
+        route, writer = self._side.route, self._side.writer
+        assert writer is not None
+        for some in chunks(keys, RECORDS_AT_ONCE):
+            with self._pipeline.work() as work:
+                for record in work.records(route.flow.entity, some):
+                    if (link := work.link(record, route.link_prefix)).has_unanswered_creation:
+                        link.pending = {**writer.mapper.select(record.merged.values), EXISTS: True}
+                        link.synced = 0  # which tells it from a creation that was answered
+                        record.dirty[route.link_prefix] = route.rules
+
     def finish_moves(self, answered_before: float) -> None:
         """Note that rows have the keys which the hub has given them, although no echo has said so."""
         route = self._side.route

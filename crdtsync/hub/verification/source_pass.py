@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from typing import NamedTuple
 
-from crdtsync.hub.links.edit import Version
+from crdtsync.hub.links.edit import EXISTS, Version
 from crdtsync.hub.logs.verifications import Question
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
@@ -18,6 +18,10 @@ from crdtsync.hub.verification.questions import Questions
 WAITING_PAGES_MAX = 8  # whose mismatches wait for the stream, before the pass waits too
 DEFERRED_MAX = 500  # missed edits that wait for the end of the listing, which shows whether their keys are unique
 WRITE_DATING_SLACK = 5.0  # s by which a system may date the hub's write too early
+LOST_OR_DELETED = (
+    "The hub has just created these rows there, and the log that would show what became of them is gone. Either "
+    "somebody has deleted them, or the writes were lost."
+)
 
 
 class _Suspects(NamedTuple):
@@ -162,31 +166,47 @@ class SourcePass(Pass):
     # -- the records that it lacks
 
     def _judge_absent(self) -> Steps[None]:
-        keys = []
+        keys, unanswered = [], []
         for mismatches in self._comparison.absent():
             keys += [each.key for each in mismatches if each.link.exists]
-            undelivered = [each for each in mismatches if not each.link.exists]
+            unanswered += [each.key for each in mismatches if self._may_have_been_created(each)]
+            undelivered = [each for each in mismatches if not (each.link.exists or self._may_have_been_created(each))]
             self._deliver_again([each for each in undelivered if not may_be_under_way(each, self._delivered_at_start)])
             yield from self._rest(asked_system=False)
+        if unanswered:
+            self.repairs.assume_created(unanswered)
+            keys += unanswered
         if keys:
             yield from self._timing.catch_up(self._clock.time())  # their deletions may be on the way
         # A shop dates the hub's writes in whole seconds, so one that seems a little older may be from during the pass.
         before = self._comparison.started - (1 if self._side.route.rules.history else 0)
-        vanished = {
-            each.key: Vanished(each.link.version, each.link.ref)
-            for some in chunks(keys, KEYS_AT_ONCE)
-            for each in self._comparison.expected(some)
-            if each.link.exists and each.link.synced < before
-        }
+        vanished, doubtful = dict[str, Vanished](), dict[str, Vanished]()
+        for some in chunks(keys, KEYS_AT_ONCE):
+            for each in self._comparison.expected(some):
+                if each.link.exists and each.link.synced < before:
+                    may_be_lost = self._questions.is_failover or not each.link.synced
+                    kind = doubtful if may_be_lost and each.link.pending.get(EXISTS) else vanished
+                    kind[each.key] = Vanished(each.link.version, each.link.ref)
+        if self._questions.is_restore or self._questions.answer:  # one question has covered both kinds
+            vanished, doubtful = vanished | doubtful, {}
         if vanished or self._left_filter:
             yield from self._judge_missing(vanished)
+        if doubtful:
+            self._left_filter = []
+            yield from self._judge_missing(doubtful, LOST_OR_DELETED)
 
-    def _judge_missing(self, vanished: dict[str, Vanished]) -> Steps[None]:
+    def _may_have_been_created(self, mismatch: Mismatch) -> bool:
+        """Whether a write that got no answer may have created the missing row, and the gap hides its deletion."""
+        gaps, route = self._job.source.gaps, self._side.route
+        is_hidden = self._questions.has_lost_changes and route.exact and route.flow.deletes
+        return is_hidden and mismatch.link.has_unanswered_creation and gaps.holds_writes(route)
+
+    def _judge_missing(self, vanished: dict[str, Vanished], doubt: str = "") -> Steps[None]:
         """With the rows that have left the filter, whose records the targets lose too."""
         comparison, tally, flow = self._comparison, self.tally, self._flow
-        outside, doubt = [each.key for each in self._left_filter], comparison.doubt_about_absence() if vanished else ""
-        if self._questions.is_cascade and not comparison.read:
-            doubt = ""
+        outside = [each.key for each in self._left_filter]
+        if vanished and not doubt and (comparison.read or not self._questions.is_cascade):
+            doubt = comparison.doubt_about_absence()
         answer = self._questions.about_missing(list(vanished), outside, comparison.read + len(vanished), doubt)
         if answer == "keep":
             self.repairs.overrule(self._left_filter)
