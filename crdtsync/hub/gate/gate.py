@@ -27,6 +27,7 @@ from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.links.edit import INITIAL
 from crdtsync.hub.logs import cursors, dead_letters, undo_log
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
+from crdtsync.hub.records.generated_keys import reads_all_rows
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store import state
 
@@ -34,6 +35,7 @@ Send = Callable[[list[Item]], list[Result]]
 
 WITHHELD = Result("rejected", "The write waits for a decision, or a person has decided against it.")  # no dead letter
 CLOCK_SLACK = 5.0  # s by which a version can be ahead of its commit
+LEFT_OUT = "The table has another row with this key, which the flow leaves out. Give one of the two another key."
 UNSEEN = WholeRow({}, None)
 
 
@@ -58,6 +60,7 @@ class Gate:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
         self._started = pipeline.clock.time()
+        self._obstructed: set[str] = set()  # the keys of two-way creations that have met a row once
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
@@ -255,18 +258,22 @@ class Gate:
     # -- the write
 
     def _send(self, connector: Connector, items: list[Item], send: Send, survey: Survey) -> list[Result]:
-        """A one-way flow creates a new record with `only_new`, which shows a row that the target has added itself."""
+        """A creation with `only_new` shows a row that the system has added itself."""
         results = send(items)
-        if self._route.two_way:
+        if self._route.two_way and reads_all_rows(self._route.reading.flow):  # the row's event will come
             return results
         places = [place for place, each in enumerate(results) if each.status == "stale" and items[place].write.only_new]
+        if self._route.two_way:
+            places = [place for place in places if self._has_awaited_event(items[place].write.key)]
         if not places:
             return results
         writes, decisions = [items[place].write for place in places], _Decisions(survey)
         for write, row in zip(writes, _look_up(connector, self._route, writes), strict=True):
             if row is None or not (difference := self._difference(write, row)):
                 continue
-            if self._is_first_state(write):
+            if self._route.two_way and (self._route.reading.flow.where or self._route.reading.flow.transform):
+                decisions.results[write.key] = Result("rejected", LEFT_OUT)
+            elif not self._route.two_way and self._is_first_state(write):
                 self._decide_foreign(write, "event", row, FOREIGN, difference, decisions)
             else:
                 decisions.doomed["first copy"].append((write, row))
@@ -275,8 +282,17 @@ class Gate:
         for place in again:
             items[place].write.only_new = False
         answers = dict(zip(again, send([items[place] for place in again]) if again else (), strict=True))
-        outcome = dict.fromkeys(places, WITHHELD) | answers
+        outcome = {place: answers.get(place) or decisions.results[items[place].write.key] for place in places}
         return [outcome.get(place, result) for place, result in enumerate(results)]
+
+    def _has_awaited_event(self, key: str) -> bool:
+        """The first time, the writes wait until the log is read.  A row that has no event by then gets none."""
+        if key in self._obstructed:
+            self._obstructed.remove(key)
+            return True
+        self._obstructed.add(key)
+        self._pipeline.in_flight.note_unanswered(self._route.link_prefix, self._pipeline.clock.time())
+        return False
 
     def _is_first_state(self, write: Write) -> bool:
         """Whether an earlier attempt can only have written these very values, so that another row is not the hub's."""

@@ -10,6 +10,7 @@ from contextlib import closing, suppress
 from msgspec.structs import replace
 
 from crdtsync.hub.config.checks import connector_with_state
+from crdtsync.hub.config.ids import id_columns
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.claims import Claims
@@ -94,10 +95,11 @@ class Guard:
             return
         verdict = checks.verdict_on(self._store, connector, before, found)
         if before is None and verdict.kind != "doubt":
-            verdict = self._judge_by_other_positions(found)
+            verdict = self._judge_by_former_names(found) or self._judge_by_other_positions(found)
         if verdict.kind == "doubt" and not self._question.is_confirmed(found):
             reason = self._pipeline.config.redact(checks.explain(self._system, verdict.reason))
-            self.doubt = f"{reason} See: crdtsync hub conflicts show {self._question.ask(found, reason)}"
+            conflict = self._question.ask(found, reason, is_renamed=verdict.is_renamed)
+            self.doubt = f"{reason} See: crdtsync hub conflicts show {conflict}"
             raise InDoubt(self.doubt)
         # The consequences are stored first, so that a crash in between only repeats them.
         self._note_consequences(before or Known.new(self._pipeline.clock.random), found, verdict)
@@ -116,6 +118,16 @@ class Guard:
         if self._is_mark_due and not (may_be_loading and found.is_empty):
             self._leave_mark(connector)
         self._is_mark_due, self.doubt = False, ""
+
+    def _judge_by_former_names(self, found: Identity) -> Verdict | None:
+        """With local ids, the keys of a database's rows depend on its name."""
+        config = self._pipeline.config
+        others = known.load_others(self._store, self._system) if id_columns(config, self._system) else {}
+        for name, other in others.items():
+            if name not in config.systems and (other.counter_in(found) or (found.ids and other.ids == found.ids)):
+                reason = f"It is the database that had the name {name}, and its local ids belong to that name."
+                return Verdict("doubt", reason, is_renamed=True)
+        return None
 
     def _judge_by_other_positions(self, found: Identity) -> Verdict:
         """A target has no position of its own.  It may be the very server that another system's log came from."""

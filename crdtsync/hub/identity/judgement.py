@@ -31,6 +31,7 @@ class Use:
 class Verdict:
     kind: Literal["same", "successor", "went back", "doubt"]
     reason: str = ""  # of a doubt, in sentences
+    is_renamed: bool = False  # the doubt is that the hub knows the system under another name
 
 
 def judge(known: Known, found: Identity, use: Use, others: Mapping[str, Known]) -> Verdict:

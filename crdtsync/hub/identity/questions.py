@@ -42,7 +42,7 @@ class Question:
             return False
         return flow_conflicts.winner_of(self._store_of(asked), asked.conflict) == self._system
 
-    def ask(self, found: Identity, reason: str) -> str:
+    def ask(self, found: Identity, reason: str, *, is_renamed: bool = False) -> str:
         """Returns the id of the conflict.  One about another identity lapses."""
         shown = _digest(found)
         with _asking:
@@ -51,7 +51,7 @@ class Question:
                 return own.conflict
             self.withdraw("Yet another system answers at the address.")
             shared = (each for each in self._of_partitions() if each.shown == shown and self._stands(each))
-            asked = next(shared, None) or Asked(shown, self._store.name, self._open(reason))
+            asked = next(shared, None) or Asked(shown, self._store.name, self._open(reason, is_renamed))
             self._store.rows.put(self._key, msgspec.to_builtins(asked))
             return asked.conflict
 
@@ -60,13 +60,16 @@ class Question:
             flow_conflicts.lapse(self._store, asked.conflict, reason)
             self._store.rows.delete(self._key)
 
-    def _open(self, reason: str) -> str:
+    def _open(self, reason: str, is_renamed: bool) -> str:
         system = self._system
-        advice = f"The hub neither reads nor writes {system}. If the address is wrong, put it back: nothing is lost."
+        setting = "name" if is_renamed else "address"
+        advice = f"The hub neither reads nor writes {system}. If the {setting} is wrong, put it back: nothing is lost."
         follow = (
             f"{system} has moved: use what answers there from now on, and compare all its records. The hub takes in "
             "its changes and writes to it, as the flows say."
         )
+        if is_renamed:
+            follow = f"Take {system} for a new system. Its rows are copied again, except those that `match` pairs."
         flow = (self._config.flows_of(system) or (self._config.file or self._config).flows_of(system))[0]
         return flow_conflicts.open_conflict(self._store, flow, "identity", f"{reason} {advice}", follow=follow)
 

@@ -4,18 +4,22 @@ Such a row is paired with a key of its own.  The lost record then has no id ther
 
 A table that was emptied may also be reloaded with the same records.  There a row is the old record if its `match`
 fields are unchanged, or without those, most of its values.
+
+If the log is gone too, no insert shows a new row.  It is then recognised in the same way, among the rows whose ids are
+above those of all that the restore has kept.  A value that the record has had earlier counts as unchanged.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from typing import Any
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, NamedTuple
 
 from crdtsync.hub.config.ids import IdColumns, column_of, match_fields, path_of
 from crdtsync.hub.connector import Event, Gap
 from crdtsync.hub.ids.pairs import Pair, Pairs
 from crdtsync.hub.links.edit import EXISTS, Snapshot, fields_of
 from crdtsync.hub.logs import verifications
+from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
@@ -23,6 +27,17 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State
+
+NEWCOMERS = "The database was restored, and has given new rows the ids of lost ones. They are new records."
+
+
+class _Suspect(NamedTuple):
+    """A row that differs from the record of its id."""
+
+    id: int
+    since: int  # just after the last version of that record
+    data: dict[str, Any]
+    states: list[Snapshot]  # of that record, the last one first
 
 
 def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
@@ -51,7 +66,7 @@ def pair_newcomers(
         if not (link.known.get(EXISTS) and link.version < event.version):
             continue
         if "emptied" in kinds:
-            is_new = not _is_reloaded(config, flow, link.known, row.data)
+            is_new = not _is_same_row(config, flow, _likeness(config, flow, [link.known], row.data))
         else:
             is_new = bool(flow.map) or any(link.known.get(name, value) != value for name, value in row.data.items())
         if is_new:
@@ -61,14 +76,51 @@ def pair_newcomers(
     return bool(found)
 
 
-def _is_reloaded(config: HubConfig, flow: Flow, known: Snapshot, row: dict[str, Any]) -> bool:
-    """Whether a row is the one that had its id before.  Encrypted and large values are not compared."""
+def pair_unlogged_newcomers(
+    config: HubConfig, store: State, pairs: Pairs, pages: Iterable[Iterable[tuple[Event, Event]]]
+) -> bool:
+    """`pages` have all rows of a restored table, each also with the hub's keys.  Returns whether it had a newcomer."""
+    flow, highest_kept = pairs.flow, 0
+    prefix, suspects = state.link_prefix(flow.entity, flow.link), dict[str, _Suspect]()
+    for page in pages:
+        work = Work(store)
+        for event, row in page:
+            id, key = int(event.data[pairs.column]), str(row.data[pairs.column])
+            link = work.link(work.record(flow.entity, key), prefix)
+            if not link.known.get(EXISTS):
+                continue
+            if all(_likeness(config, flow, [link.known], row.data).values()):
+                highest_kept = max(highest_kept, id)
+            else:
+                suspects[key] = _Suspect(id, int(link.version) + 1, row.data, [link.known])
+    suspects = {key: each for key, each in suspects.items() if each.id > highest_kept}
+    for entry in ChangeLog(store).entries(flow.entity) if suspects else ():
+        if entry.change.key in suspects and entry.change.old:
+            suspects[entry.change.key].states.append(entry.change.old)
+    found = []
+    for id, since, data, states in sorted(suspects.values(), key=lambda each: -each.id):
+        is_unchanged = _likeness(config, flow, states, data)
+        if all(is_unchanged.values()):
+            break  # the restore has only reverted it, so it has kept the lower ids too
+        if not _is_same_row(config, flow, is_unchanged):
+            found.append(Pair(id, since, pairs.spelling.reused_key(id, since)))
+    pairs.add(found)
+    return bool(found)
+
+
+def _likeness(config: HubConfig, flow: Flow, states: Sequence[Snapshot], row: dict[str, Any]) -> dict[str, bool]:
+    """By field, whether a row has its value in one of the states.  Encrypted and large values are not compared."""
     is_unchanged = {}
-    for name, value in fields_of(known).items():
+    for name, value in fields_of(states[0]).items():
         column = column_of(path_of(config, flow, name) or "@")
         is_comparable = column in row and not (flow.transform or is_sealed(value) or Reference.parse(value))
         if is_comparable and (value is not None or row[column] is not None):
-            is_unchanged[name] = same(value, row[column])
+            is_unchanged[name] = any(name in each and same(each[name], row[column]) for each in states)
+    return is_unchanged
+
+
+def _is_same_row(config: HubConfig, flow: Flow, is_unchanged: dict[str, bool]) -> bool:
+    """Whether a row is the one that had its id before."""
     natural_key = match_fields(config.entities[flow.entity])
     if natural_key and all(name in is_unchanged for name in natural_key):
         return all(is_unchanged[name] for name in natural_key)

@@ -9,7 +9,7 @@ from typing import Any
 
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
-from crdtsync.hub.connector import Connector, Event, Page, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.extension import RowMatcher
 from crdtsync.hub.ids import origins, restores
@@ -101,8 +101,23 @@ class Translator(Connector):
         for page in self._inner.stream(position):
             if is_first or page.gaps or page.blocked is not None:
                 self._watch()
-            is_first = False
             yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
+            # A restored database can be scanned only once the position after its gap is stored.
+            if (is_first or page.gaps) and self._pair_unlogged_newcomers():
+                yield Page(gaps=[Gap(restores.NEWCOMERS, "restored")])  # so that verification starts again
+            is_first = False
+
+    def _pair_unlogged_newcomers(self) -> bool:
+        found = False
+        for entity, table in self._tables.local.items():
+            if restores.setbacks(self._store, table, ()) != {"restored"} or not table.is_read:
+                continue
+            pairs = self._tables.pairs(entity) if self._tables.db.has_table(table.flow.resource) else None
+            if pairs is not None and pairs.table is not None:
+                pages = (page.events for page in self._inner.scan(table.flow, None))
+                both = (zip(events, self._reader.present(events), strict=True) for events in pages)
+                found |= restores.pair_unlogged_newcomers(self._config, self._store, pairs, both)
+        return found
 
     def _logged(self, page: Page) -> list[Event]:
         events, resources = self._reader.logged(page.events), {event.resource for event in page.events}
