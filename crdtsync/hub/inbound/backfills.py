@@ -68,8 +68,6 @@ class Backfills:
         flow = route.flow
         if not self.is_complete(route):
             self._intake.filling.add(flow.name)
-        elif flow.dry_run and not (self.can_scan and flow.backfill):
-            log.warning("%s is a dry run without a backfill: the events that it reads are used up", flow.name)
 
     def restart(self, route: Route) -> None:
         with self._pipeline.lock:

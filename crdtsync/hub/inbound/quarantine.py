@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import closing
 
+from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.core.pages import EXTREME, Arrival, Finding, Invalid
 from crdtsync.hub.core.pipeline import Pipeline
@@ -16,6 +18,7 @@ from crdtsync.hub.store import state
 log = logging.getLogger("crdtsync.hub")
 
 WARNINGS_PER_MINUTE = 20
+KEPT_BY_DRY_RUN = "The flow is a dry run without a backfill. Turn `dry_run` off and replay the event."
 
 
 def letter_prefix(system: str) -> str:
@@ -30,6 +33,11 @@ class Quarantine:
         self._most = pipeline.config.hub.quarantine_max
         self._count = self._most  # an upper bound, which `check_room` corrects
         self._minute = self._warnings = 0
+        # The dry runs whose events no backfill would make up for.
+        self._dry_runs = [flow for flow in pipeline.config.flows_of(system) if flow.inbound and flow.dry_run]
+        if self._dry_runs:
+            with closing(new_connector(pipeline.config, system)) as connector:
+                self._dry_runs = [flow for flow in self._dry_runs if not (flow.backfill and connector.can("scan"))]
 
     def check_room(self) -> None:
         """Raises Unavailable while the quarantine is full.  The system's events then wait where they are."""
@@ -47,6 +55,9 @@ class Quarantine:
         The findings get the names of the records, by which the event log is searched.
         """
         for summary in summaries:
+            for finding in summary.by_flow() if self._dry_runs else ():
+                if finding.flow in self._dry_runs and finding.outcome in ("dry_run", "unchanged"):
+                    self._add(work, finding.flow, summary.arrival, Invalid(KEPT_BY_DRY_RUN))
             if summary.outcome != "quarantined":
                 continue
             arrival, findings = summary.arrival, summary.by_flow()
