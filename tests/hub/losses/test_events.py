@@ -1,0 +1,75 @@
+"""Events that would be used up, ignored, or taken for more than they say."""
+
+import pytest
+
+from tests.hub.losses.site import execute, flow, rows
+
+
+def test_a_newer_message_with_a_version_of_another_scale_is_quarantined(site):
+    broker = site.broker("queue")
+    site.start(flow("queue", "in"))
+    for version, name in (1_800_000_000_000, "Milliseconds"), (1_799_999_999_000, "Late"), (1_800_000_005, "Seconds"):
+        broker.send(version, id="1", name=name)
+        site.wait(1)
+    (letter,) = site.letters()
+    assert "1800000005" in letter["reason"] and "one scale of version" in letter["reason"]
+    assert site.record("1") == {"name": "Milliseconds"}
+
+
+def test_a_dry_run_keeps_the_messages_of_a_queue(site):
+    broker = site.broker("queue")
+    site.start(flow("queue", "in", "dry_run = true"))
+    for version, name in enumerate(["Lamp", "Light"], 1):
+        broker.send(version, id="1", name=name)
+    site.wait(1)
+    assert (broker.waiting, site.record("1")) == ([], None)
+    site.replay()  # too early
+    site.start(flow("queue", "in"))
+    site.replay()
+    assert (site.record("1"), site.letters()) == ({"name": "Light"}, [])
+
+
+def test_an_old_row_of_a_flow_without_a_backfill_does_not_revive_a_deleted_record(site):
+    erp, archive = site.database("erp"), site.database("archive")
+    for database in erp, archive:
+        execute(database, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("erp"))
+    execute(erp, "DELETE FROM items")
+    site.wait(1)
+    site.start(flow("erp") + flow("archive", "in", "backfill = false"))
+    execute(archive, "UPDATE items SET price = 11")
+    site.wait(3)
+    (letter,) = site.letters()
+    assert ("items:1 was deleted" in letter["reason"], rows(erp)) == (True, [])
+    site.replay()
+    site.until(lambda: rows(erp) == [("1", "Lamp", 11)])
+
+
+@pytest.mark.parametrize(
+    ("direction", "setting"), [("out", ""), ("out", 'map = { name = "name", price = "price" }'), ("both", "")]
+)
+def test_a_system_that_misses_a_deletion_loses_the_fields_that_the_new_record_lacks(site, direction, setting):
+    broker, copy = site.broker("queue"), site.database("copy")
+    site.start(flow("queue", "in") + flow("copy", direction, setting))
+    broker.send(id="1", name="Lamp", price=10)
+    site.until(lambda: rows(copy) == [("1", "Lamp", 10)])
+    copy.go_down()
+    broker.send(id="1", deleted=True)
+    site.wait(1)
+    broker.send(id="1", name="Desk")
+    site.wait(1)
+    copy.come_up()
+    site.until(lambda: rows(copy) == [("1", "Desk", None)])
+
+
+@pytest.mark.parametrize("direction", ["out", "both"])
+def test_a_system_that_has_got_the_deletion_keeps_its_defaults_for_the_new_record(site, direction):
+    broker = site.broker("queue")
+    copy = site.database(
+        "copy", "CREATE TABLE items (id TEXT PRIMARY KEY, name TEXT, price INTEGER NOT NULL DEFAULT 0)"
+    )
+    site.start(flow("queue", "in") + flow("copy", direction))
+    for message in {"name": "Lamp", "price": 10}, {"deleted": True}, {"name": "Desk"}, {"name": "Mat"}:
+        broker.send(id="1", **message)
+        site.wait(2)
+    assert (rows(copy), site.letters()) == ([("1", "Mat", 0)], [])

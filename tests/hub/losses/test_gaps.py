@@ -1,0 +1,128 @@
+"""What a database does while its log is lost, or after it was restored."""
+
+import pytest
+
+from crdtsync.hub import Unavailable
+from tests.hub.losses.site import execute, flow, rows
+
+LAMP, DESK = ("1", "Lamp", 10), ("2", "Desk", 90)
+
+
+@pytest.fixture
+def pair(site):
+    """Two databases that both have a lamp."""
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, f"INSERT INTO items VALUES {LAMP}")
+    site.start(flow("erp") + flow("branch"))
+    assert rows(branch) == [LAMP]
+    return erp, branch
+
+
+def after_the_hubs_commit(site, database, accident):
+    """Before the hub can read the echo."""
+
+    def hook(call):
+        if call.server is database and call.commits and DESK in rows(database):
+            site.network.after_call = lambda call: None
+            accident()
+
+    site.network.after_call = hook
+
+
+@pytest.mark.parametrize(("side", "expected"), [("erp", [LAMP]), ("hub", [LAMP, DESK])])
+@pytest.mark.parametrize("gap", ["a failover", "a lost answer and log"])
+def test_a_new_row_that_is_deleted_within_a_gap_returns_only_if_a_person_says_so(site, pair, gap, side, expected):
+    erp, branch = pair
+
+    def accident():
+        execute(erp, "DELETE FROM items WHERE id = '2'")
+        if gap == "a failover":
+            erp.fail_over()
+        else:
+            erp.lose_log()
+            raise Unavailable("The connection was lost.")
+
+    after_the_hubs_commit(site, erp, accident)
+    execute(branch, f"INSERT INTO items VALUES {DESK}")
+    assert "Either somebody has deleted them, or the writes were lost" in site.question()["why"]
+    site.wait(35)
+    assert (rows(erp), rows(branch)) == ([LAMP], [LAMP, DESK])
+    site.answer(side)
+    site.until(lambda: rows(erp) == rows(branch) == expected and not site.status(), 60)
+
+
+def test_an_older_row_that_is_deleted_within_a_failovers_gap_needs_no_answer(site, pair):
+    erp, branch = pair
+
+    def accident():
+        execute(erp, "DELETE FROM items WHERE id IN ('2', '3')")
+        erp.fail_over()
+
+    execute(branch, "INSERT INTO items VALUES ('3', 'Mat', 5)")
+    site.wait(3)
+    after_the_hubs_commit(site, erp, accident)
+    execute(branch, f"INSERT INTO items VALUES {DESK}")
+    site.answer("hub")
+    site.until(lambda: rows(erp) == rows(branch) == [LAMP, DESK])
+
+
+@pytest.mark.parametrize(("side", "name"), [("erp", "Earlier"), ("branch", "Later")])
+def test_a_missed_edit_does_not_win_against_one_that_may_be_later(site, pair, side, name):
+    erp, branch = pair
+    erp.go_down()
+    execute(erp, "UPDATE items SET name = 'Earlier'")
+    erp.lose_log()
+    site.wait(1)
+    execute(branch, "UPDATE items SET name = 'Later'")
+    site.wait(1)
+    erp.come_up()
+    assert site.question()["kind"] == "manual"
+    assert (rows(erp), rows(branch)) == ([("1", "Earlier", 10)], [("1", "Later", 10)])
+    site.answer(side)
+    site.until(lambda: rows(erp) == rows(branch) == [("1", name, 10)])
+
+
+@pytest.mark.parametrize(("side", "price"), [("erp", 10), ("hub", 12)])
+@pytest.mark.parametrize("when", ["before the question", "after it"])
+def test_a_write_to_a_reverted_row_brings_only_what_it_has_changed(site, pair, when, side, price):
+    erp, branch = pair
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET price = 12")
+    site.wait(3)
+    erp.restore(backup)
+    if when == "after it":
+        site.question()
+    else:
+        site.until(lambda: erp.lineage.slots and any("restored" in each or "gap" in each for each in site.status()))
+    execute(erp, "UPDATE items SET name = 'Light'")
+    site.wait(5)
+    assert rows(branch) == [("1", "Light", 12)]
+    site.answer(side)
+    site.until(lambda: rows(erp) == rows(branch) == [("1", "Light", price)])
+
+
+def test_a_write_to_a_row_that_a_restore_has_brought_back_does_not_revive_its_record(site, pair):
+    erp, branch = pair
+    backup = erp.back_up()
+    execute(erp, "DELETE FROM items")
+    site.wait(3)
+    erp.restore(backup)
+    site.question()
+    execute(erp, "UPDATE items SET name = 'Light'")
+    site.wait(5)
+    assert rows(branch) == []
+    site.answer("hub")
+    site.until(lambda: rows(erp) == [])
+
+
+def test_an_update_of_a_row_that_has_taken_a_lost_records_key_overwrites_nothing(site, pair):
+    erp, branch = pair
+    backup = erp.back_up()
+    execute(erp, f"INSERT INTO items VALUES {DESK}")
+    site.wait(3)
+    erp.restore(backup)
+    site.question()
+    execute(erp, "INSERT INTO items VALUES ('2', 'Mat', 5)")
+    execute(erp, "UPDATE items SET price = 6 WHERE id = '2'")
+    site.wait(3)
+    assert (rows(branch), len(site.letters())) == ([LAMP, DESK], 2)

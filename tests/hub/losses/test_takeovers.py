@@ -1,0 +1,96 @@
+"""A node fails, is cut off or is suspended, and another takes its roles over."""
+
+import json
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+
+from crdtsync.hub.kit.terms import Term
+from crdtsync.hub.store import state
+from tests.hub import helpers
+from tests.hub.losses.site import execute, flow
+
+THREE_NODES = 'nodes = ["a", "b", "c"]'
+
+
+def test_a_message_is_acknowledged_only_once_a_standby_has_it(site):
+    broker = site.broker("queue")
+    site.start(flow("queue", "in"), systems=THREE_NODES, nodes="abc")
+    broker.send(id="1", name="Lamp")
+    site.until(lambda: not broker.waiting, 0.5)
+    site.cluster.partition("a")
+    broker.send(id="2", name="Desk")
+    site.until(lambda: site.record("2"))
+    site.wait(1)
+    site.kill("a")
+    site.until(lambda: site.record("1") and site.record("2") and not broker.waiting)
+
+
+def test_an_edit_that_a_node_takes_while_it_is_cut_off_survives_a_rename_by_its_successor(site):
+    broker, erp = site.broker("queue"), site.database("erp")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.start(flow("queue", "in") + flow("erp", "in"), systems=THREE_NODES, nodes="abc")
+    site.cluster.partition("a")
+    broker.send(id="1", price=11)
+    site.until(lambda: site.hubs["b"].roles and not site.hubs["a"].roles)
+    site.wait(3)
+    execute(erp, "UPDATE items SET id = '2'")
+    site.wait(3)
+    site.cluster.heal()
+    site.wait(10)
+    assert (site.record("1"), site.record("2")) == (None, {"name": "Lamp", "price": 11})
+
+
+def test_a_successor_finds_the_log_that_a_node_has_read_while_it_was_cut_off(site, caplog):
+    erp = site.database("erp")
+    slow = '[hub]\nfailover_after = "80s"\n[entities.items]\n'
+    site.start(flow("erp", "in"), entities=slow, systems=THREE_NODES, nodes="abc")
+    site.cluster.partition("a")
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.wait(70)
+    site.kill("a")
+    site.until(lambda: site.record("1"), 60)
+    assert "is verified at once" not in caplog.text
+
+
+@pytest.mark.parametrize("systems", ["", THREE_NODES, "quorum = false"])
+def test_the_status_names_a_system_that_both_sides_of_a_partition_would_write(site, systems):
+    site.database("erp")
+    site.start(flow("erp"), systems=systems, nodes="abc")
+    assert ["these systems have no `nodes`: erp." in each for each in site.status()] == [True] * (not systems)
+
+
+def test_a_term_ends_while_the_machine_is_suspended(site):
+    clock = site.time.clock()
+    term = Term("erp", 1, until=clock.monotonic() + 5, clock=clock)
+    clock.skew += 3  # as by a time server
+    term.extend(clock.monotonic() + 5)
+    site.wait(4)
+    assert not term.is_over
+    clock.skew += 60  # the monotonic clock has stood still
+    term.extend(clock.monotonic() + 5)
+    assert term.is_over
+
+
+def test_a_webhook_is_accepted_only_once_a_standby_has_it(crdtsync_cluster, hub, systems):
+    """With real threads, as the listener has."""
+    cluster = crdtsync_cluster(2)
+    text = (
+        '[hub]\nlisten = "127.0.0.1:0"\n[entities.item]' + helpers.system("shop", "Shop") + helpers.flow("shop", "in")
+    )
+    first, second = (hub(text, node=node) for node in cluster)
+    rows = first.pipeline.state.rows
+    helpers.until(lambda: first.node.name in rows.get(state.HEARTBEATS + second.node.name, {}).get("seen", ()))
+    helpers.until(lambda: not first.pipeline.layouts.standing.alone)
+
+    def post(id):
+        with closing(HTTPConnection(first.address, timeout=20)) as connection:
+            connection.request("POST", "/hooks/shop", json.dumps({"id": id, "data": {"id": id}}))
+            return connection.getresponse().status
+
+    helpers.until(lambda: post("1") == 200)
+    cluster.partition(0)
+    assert post("2") == 503
+    cluster.heal()
+    helpers.until(lambda: post("2") == 200)
