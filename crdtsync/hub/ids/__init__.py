@@ -5,7 +5,7 @@ what is written.  A row's key follows from its system and its id, unless the dat
 So reading needs no write, and a crash can lose nothing: a pair is committed with the row that the hub inserts.  Nothing
 is cached, so neither a rollback nor a restore can leave a wrong pair in memory.
 
-A shop has no pair table.  `mapping/shop_ids.py` translates its ids.
+A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 
 | module       | holds                                                                |
 |--------------|----------------------------------------------------------------------|

@@ -1,6 +1,6 @@
 """Which partition has a record.  Stored records depend on the answer, so it never changes.
 
-Databases compute it too, so that each partition can ask for only its rows (`connectors/share_filter.py`).  SQL cannot
+Databases compute it too, so that each partition can ask for only its rows (`connectors/sql/share_filter.py`).  SQL cannot
 find a key's plain form.  So the formula ignores all that `plain_form` changes in a *regular* key, which is one without
 a match of `IRREGULAR`:
 

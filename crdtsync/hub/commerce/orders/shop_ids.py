@@ -39,7 +39,7 @@ class Identity(NamedTuple):
 class CustomerMapper(ElementMapper):
     """Of a shop's accounts, or with `each`, of the customers in its orders.
 
-    Reading only looks customers up.  `inbound/customers.py` decides who a new one is.
+    Reading only looks customers up.  `customers/recognition.py` decides who a new one is.
     """
 
     def __init__(self, flow: Flow, fields: Fields, people: People, match: list[str]) -> None:
