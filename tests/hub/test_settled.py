@@ -180,8 +180,7 @@ class Run:
     def observed(self):
         work, found = Work(self.pipeline.state, self.pipeline.layouts), {}
         for record in work.records("item", list(KEYS)):
-            merged = replace(record.merged, version=0, correlation="", last_settled=None)
-            merged.former = merged.former and replace(merged.former, version=0)
+            merged = replace(record.merged, version=0, correlation="", last_settled=None, former=None)
             links = [comparable(work.link(record, prefix)) for prefix in self.pipeline.layouts.links["item"]]
             found[record.key] = (self.node.get(record.name), merged, links)
         changes = sorted(self.pipeline.change_log.changes("item"), key=lambda change: change.key)
