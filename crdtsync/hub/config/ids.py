@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -85,9 +86,13 @@ def problems(config: HubConfig) -> Findings:
     for entity in config.entities.values():
         yield from _foreign_keys(config, entity)
         yield from _match(config, entity)
+    by_table: dict[tuple[str, str], list[Flow]] = defaultdict(list)
+    for flow in config.flows:
+        by_table[flow.system, flow.resource].append(flow)
     for index, flow in enumerate(config.flows):
         if is_database(config, flow.system) and not flow.each:
-            yield from ((("flows", index, key), message) for key, message in _flow(config, flow))
+            found = _flow(config, flow, by_table[flow.system, flow.resource])
+            yield from ((("flows", index, key), message) for key, message in found)
 
 
 def field_names(config: HubConfig, entity: Entity) -> set[str] | None:
@@ -136,7 +141,7 @@ def _match(config: HubConfig, entity: Entity) -> Findings:
         yield keys, "`match` compares the databases directly, so give their systems the same `nodes`."
 
 
-def _flow(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
+def _flow(config: HubConfig, flow: Flow, of_its_table: list[Flow]) -> Iterator[tuple[str, str]]:
     """Of a database."""
     entity = config.entities[flow.entity]
     references = {name: parent for name, parent in entity.foreign_keys.items() if is_local(config, parent)}
@@ -147,7 +152,11 @@ def _flow(config: HubConfig, flow: Flow) -> Iterator[tuple[str, str]]:
                 "The local ids in an outbox or in `movements` cannot be translated. Read the table itself.",
             )
         return
-    tables = [other for other in config.flows_of(flow.system) if holds_rows(config, other)]
+    related = [
+        *of_its_table,
+        *(each for name in (entity.name, *references.values()) for each in config.flows_about(name)),
+    ]
+    tables = [other for other in related if other.system == flow.system and holds_rows(config, other)]
     if entity.ids == "local":
         yield from _local_flow(config, flow, tables)
     for name, parent in references.items():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import cache
 
 import msgspec
 
@@ -114,9 +115,12 @@ def _policies(config: HubConfig, flow: Flow) -> dict[str, str]:
     return policies if flow.deletes else {**policies, EXISTS: NO_DELETES}
 
 
+_fields_of = cache(msgspec.structs.fields)  # which evaluates annotations, and is slow
+
+
 def options_that_count(options: Table) -> dict[str, object]:
     """A flow's options as its fingerprint has them; see `Table.later_keys`."""
-    later = (each for each in msgspec.structs.fields(options) if each.name in getattr(options, "later_keys", ()))
+    later = (each for each in _fields_of(type(options)) if each.name in getattr(options, "later_keys", ()))
     unset = {each.encode_name for each in later if getattr(options, each.name) == each.default}
     return {key: value for key, value in msgspec.to_builtins(options, enc_hook=str).items() if key not in unset}
 

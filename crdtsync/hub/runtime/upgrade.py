@@ -22,6 +22,7 @@ from crdtsync.hub.logs import cursors
 from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tasks.feeds import refresh_seconds
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import WAKE, Worker
 
@@ -83,28 +84,32 @@ def raise_format(pipeline: Pipeline) -> None:
 
 def convert(pipeline: Pipeline, worker: Worker) -> Steps[None]:
     """The job of a task on the node that merges."""
-    started = pipeline.clock.monotonic()
-    converted = any(_convert_slice(pipeline, entity) for entity in pipeline.config.entities)
-    worker.succeeded()
-    yield REST_FACTOR * (pipeline.clock.monotonic() - started) if converted else 5 * WAKE
+    rows, unconverted = pipeline.state.rows, list(pipeline.config.entities)
+    while not worker.stopping:
+        unconverted = [name for name in unconverted if not Progress(*rows.get(state.CONVERTED + name, ())).done]
+        # A flow that reads the records' rows would deliver those that are converted.
+        read = pipeline.entities_with_row_readers() if unconverted else set()
+        ready = [name for name in unconverted if pipeline.layouts[name].settles and name not in read]
+        for entity in ready:
+            started = pipeline.clock.monotonic()
+            _convert_slice(pipeline, entity)
+            yield REST_FACTOR * (pipeline.clock.monotonic() - started)
+            if worker.stopping:
+                return
+        worker.succeeded()
+        yield 0 if ready else max(5 * WAKE, refresh_seconds(pipeline.config))
 
 
-def _convert_slice(pipeline: Pipeline, entity: str) -> bool:
-    """Returns whether there was anything to do."""
+def _convert_slice(pipeline: Pipeline, entity: str) -> None:
     store, prefix = pipeline.state, state.merged_prefix(entity)
     progress = Progress(*store.rows.get(state.CONVERTED + entity, ()))
-    if progress.done or not pipeline.layouts[entity].settles:
-        return False
-    if entity in pipeline.entities_with_row_readers():
-        return False  # such a flow would deliver the records that are converted
     row_keys = list(itertools.islice(store.bucket.keys(prefix, after=progress.after), SLICE))
     with pipeline.work() as work:
         records, keys = work.entity(entity), [key.removeprefix(prefix) for key in row_keys]
         if not records.layout.settles:
-            return False
+            return
         records.load(keys)
         for key in keys:
             if not records.is_stored_settled(key):
                 records.record(key).to_settle = True
         work.late[state.CONVERTED + entity] = Progress(row_keys[-1]) if len(row_keys) == SLICE else Progress(done=True)
-    return True
