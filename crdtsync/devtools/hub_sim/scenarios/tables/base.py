@@ -19,6 +19,7 @@ from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import status, views
+from crdtsync.hub.verification.source_pass import LOST_OR_DELETED
 
 CONNECTION_FAULTS = ("lost response", "failed commit", "outage")
 LOG_FAULTS = ("lost log", "database failover", "database restore")
@@ -160,8 +161,23 @@ class Tables(Scenario):
         system = conflict["flow"].partition(".")[0]
         if conflict["kind"] == "restore":
             return {"side": "hub" if self.layout.directions[system] == "both" else system}
+        if LOST_OR_DELETED in conflict["why"]:
+            return {"side": self._lost_or_deleted(system, conflict)}
         sides = {"deletions": system, "removals": "hub", "existing": "hub", "gap": "hub"}
         return {"side": sides[conflict["kind"]]} if conflict["kind"] in sides else None
+
+    def _lost_or_deleted(self, system: str, conflict: Mapping[str, Any]) -> str:
+        """The operator keeps the rows unless the application has deleted them all."""
+        database, table = self.databases[system], conflict["entity"]
+        lasting = (each for each in database.journal if each.transaction not in database.undone)
+        deleted = {
+            each.before["tag"] for each in lasting if each.by == "application" and each.before and not each.after
+        }
+        deleted &= {row["tag"] for other in self.databases.values() for row in other.rows(table)}
+        if len(deleted) >= conflict["effects"][0]["rows"]:
+            return system
+        self._chosen_rows |= dict.fromkeys(deleted, self.world.clock.time())
+        return "hub"
 
     def _choose_row(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """A restored hub has forgotten that it copied a row, and asks.  Any other has no reason to."""

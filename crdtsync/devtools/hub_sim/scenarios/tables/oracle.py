@@ -88,17 +88,14 @@ class Oracle:
             if not any(self._causes_of_removal(tag)):
                 raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
         elif lasting := [step for step in deletions if not step.is_undone]:
-            if not all(self._is_creation_missed_too(deletion) for deletion in lasting):
+            if not self._may_return(tag):
                 raise Violation(f"returned: {tag} exists, although it was deleted in {lasting[0]}")
-            self._count("excused: a row deleted in a gap returned")
+            self._count("excused: a deleted row was kept")
 
-    def _is_creation_missed_too(self, deletion: Step) -> bool:
-        """Limits: "A database deletes a row that the hub has just created there, both are in a gap"."""
-        first = next(step for step in self.steps[deletion.tag] if step.system == deletion.system)
-        copies = (step for step in self.steps[deletion.tag] if step.by == "hub" and step.before is None)
-        if not self._layout.local_ids and any(map(self._is_forgotten, copies)):
-            return True  # A restored hub: "such a row can return, since the deleted one may have been another".
-        return first.by == "hub" and first.missed_at is not None and deletion.missed_at is not None
+    def _may_return(self, tag: str) -> bool:
+        """Whether the operator has kept it, or a restored hub cannot know that the deleted row was this one."""
+        copies = (step for step in self.steps[tag] if step.by == "hub" and step.before is None)
+        return tag in self._chosen_rows or (not self._layout.local_ids and any(map(self._is_forgotten, copies)))
 
     # -- values
 
