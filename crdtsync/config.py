@@ -168,12 +168,12 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
             )
         if self.compression not in COMPRESSIONS:
             raise ConfigError(f"compression is {self.compression!r}; it may be one of {', '.join(COMPRESSIONS)}.")
-        for field in msgspec.structs.fields(self):
-            if field.name not in ZERO_ALLOWED or not getattr(self, field.name) <= 0:
-                _check_positive(field.name, getattr(self, field.name))
-        for field in msgspec.structs.fields(self.cluster):
-            if field.name != "evict_after":
-                _check_positive(f"cluster.{field.name}", getattr(self.cluster, field.name))
+        for name in self.__struct_fields__:
+            if name not in ZERO_ALLOWED or not getattr(self, name) <= 0:
+                _check_positive(name, getattr(self, name))
+        for name in self.cluster.__struct_fields__:
+            if name != "evict_after":
+                _check_positive(f"cluster.{name}", getattr(self.cluster, name))
         after = self.cluster.evict_after
         if after != 0 and not EVICT_AFTER_MIN <= after <= SECONDS_MAX:
             raise ConfigError(
@@ -290,8 +290,8 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
 
     def validate(self) -> ServeConfig:
         """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""
-        for field in msgspec.structs.fields(self):
-            _check_positive(field.name, getattr(self, field.name))
+        for name in self.__struct_fields__:
+            _check_positive(name, getattr(self, name))
         if self.message_bytes_max < 64 * KIB or self.page_bytes > self.message_bytes_max // 2:
             raise ConfigError("message_bytes_max must be at least 64 KiB, and twice page_bytes.")
         if self.work_bytes_max < self.message_bytes_max:
@@ -346,8 +346,8 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
 
     def validate(self) -> ConnectConfig:
         """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""
-        for field in msgspec.structs.fields(self):
-            _check_positive(field.name, getattr(self, field.name))
+        for name in self.__struct_fields__:
+            _check_positive(name, getattr(self, name))
         for name, choices in (("session", SESSIONS), ("retry_elsewhere", RETRIES)):
             if getattr(self, name) not in choices:
                 raise ConfigError(f"{name} is {getattr(self, name)!r}; it may be one of {', '.join(choices)}.")

@@ -93,8 +93,9 @@ class MemoryDisk:
 
     def create(self, name: str, size: int, head: bytes = b"") -> Segment:
         self._room(size)
-        self.files[name] = bytearray(head.ljust(size, b"\0"))
-        return MemorySegment(name, self.files[name])
+        content = self.files[name] = bytearray(size)
+        content[: len(head)] = head
+        return MemorySegment(name, content)
 
     def read(self, name: str) -> bytes:
         if name not in self.files:
