@@ -1,0 +1,149 @@
+"""What the scenarios with shops share: the ERP, the shops, the faults of both, and the order of the ERP's writes."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from random import Random
+from typing import Any
+
+from crdtsync.devtools.hub_sim.plan import Action, Plan
+from crdtsync.devtools.hub_sim.scenario import Scenario
+from crdtsync.devtools.hub_sim.scenarios.shop.receiver import Receiver
+from crdtsync.devtools.hub_sim.systems import Database
+from crdtsync.devtools.hub_sim.systems.shop import Shop, WebhookFaults
+from crdtsync.devtools.hub_sim.world import World
+from crdtsync.hub.operations import status, views
+
+ERP = "erp"
+FIRST_WRITE = 2.0  # seconds after the start, by which the first copies are done
+WRITES = 115  # a few find nothing to do
+PAUSES = (0.002, 0.02, 0.02, 0.1, 0.1, 0.3, 0.7)  # between two writes, up to one of these
+LOCK_SECONDS = 0.002  # between two tries of a write that waits for the hub's transaction
+FAULTS = ("outage", "lost response", "failed commit", "lost answer to a request", "silence")
+FAULT_SECONDS = (0.3, 1.5, 4.0)
+QUICK_RETRIES = "[[flows]]\nbackoff_max = 1\nbreaker_pause = 1\n"
+
+
+def hub_file(text: str, nodes: Sequence[str], shops: Sequence[str]) -> str:
+    """`text` has the entities and the flows.  This adds the systems, and shortens all waits."""
+    placed = f"nodes = {list(nodes)}\n"
+    systems = [f'[systems.{ERP}]\ntype = "{Database.TYPE}"\n{placed}']
+    systems += [
+        f"[systems.{name}]\n{Shop.SETTINGS}{placed}poll_interval = 1\noverlap = 2\nsweep_interval = 2\n"
+        for name in shops
+    ]
+    return "\n".join([*systems, text.replace("[[flows]]\n", QUICK_RETRIES)])
+
+
+def draw_shops(random: Random, names: Sequence[str]) -> dict[str, Any]:
+    """For the key `shops` of a plan's setup."""
+    return {
+        name: {
+            "has_webhooks": random.random() < 0.8,
+            "webhook_faults": {fault: random.choice((0, 0.1, 0.4)) for fault in ("lost", "doubled", "late")},
+            "poll_lag": random.choice((0, 0, 1, 2)),
+            "compares_and_sets": random.random() < 0.6,
+        }
+        for name in names
+    }
+
+
+def draw_writes(random: Random, weights: Mapping[str, float]) -> Iterator[tuple[float, str]]:
+    """The times and the kinds of the writes."""
+    at = FIRST_WRITE
+    for kind in random.choices(list(weights), list(weights.values()), k=WRITES):
+        at += random.random() * random.choice(PAUSES)
+        yield round(at, 4), kind
+
+
+def draw_faults(random: Random, writes: Sequence[Action], shops: Sequence[str]) -> list[Action]:
+    faults = []
+    for kind in random.choices(FAULTS, k=random.randint(1, 4)):
+        systems = shops if kind in ("lost answer to a request", "silence") else [ERP, *shops]
+        arguments = {"system": random.choice(systems), "seconds": random.choice(FAULT_SECONDS)}
+        faults.append(Action(random.choice(writes[:-10]).at, kind, arguments, is_fault=True))
+    return faults
+
+
+class ShopScenario(Scenario):
+    """A subclass has a method for each kind of write, which takes the arguments of its action."""
+
+    patience = 40
+    calm = 4  # longer than a late webhook takes
+
+    def __init__(self, world: World, plan: Plan, schema: str) -> None:
+        super().__init__(world, plan)
+        self.network, self._receiver = world.network, Receiver(world)
+        self.erp = self.network[ERP] = Database(self.network, schema)
+        self.shops = {name: self._open_shop(name, **setup) for name, setup in plan.setup["shops"].items()}
+        self.writers: dict[str, Callable[..., object]] = {}  # by the kind of action
+        self._waiting: deque[Action] = deque()
+
+    def _open_shop(
+        self, name: str, has_webhooks: bool, webhook_faults: dict[str, float], poll_lag: int, compares_and_sets: bool
+    ) -> Shop:
+        shop = self.network[name] = Shop(self.network, self.world.random, self.world.later)
+        shop.webhook_faults, shop.poll_lag = WebhookFaults(**webhook_faults), poll_lag
+        shop.compares_and_sets, shop.receiver = compares_and_sets, partial(self._receiver.post, name)
+        shop.site.webhook_url = f"https://hub.invalid/hooks/{name}" if has_webhooks else None
+        return shop
+
+    def perform(self, action: Action) -> None:
+        if action.is_fault:
+            self._strike(action.kind, **action.arguments)
+            return
+        self._waiting.append(action)
+        if len(self._waiting) == 1:
+            self._write_waiting()
+
+    def _write_waiting(self) -> None:
+        """The database has one writer at a time."""
+        while self._waiting and not (self.erp.is_locked and self.writes_to_erp(self._waiting[0])):
+            action = self._waiting.popleft()
+            self.world.trace(f"{action.kind} {action.arguments}")
+            self.writers[action.kind](**action.arguments)
+        if self._waiting:
+            self.world.later(LOCK_SECONDS, self._write_waiting)
+
+    @staticmethod
+    def writes_to_erp(action: Action) -> bool:
+        return bool(action.arguments.get("system", ERP) == ERP)
+
+    def _strike(self, kind: str, system: str, seconds: float) -> None:
+        world, server = self.world, self.network[system]
+        world.trace(f"FAULT {kind} of {system}")
+        world.count(f"fault: {kind} of {'a database' if system == ERP else 'a shop'}")
+        if kind == "outage":
+            server.go_down()
+            world.later(seconds, server.come_up)
+        elif kind == "lost response":
+            server.lose_next_response()
+        elif kind == "failed commit":
+            server.fail_next_commit()
+        elif kind == "lost answer to a request":
+            self.shops[system].site.lose_answers(1)
+        else:
+            shop = self.shops[system]
+            shop.receiver = None
+            world.later(seconds, lambda: setattr(shop, "receiver", partial(self._receiver.post, system)))
+
+    def heal(self) -> None:
+        self.world.wait(lambda: not self._waiting, self.patience)
+        for server in self.network.servers.values():
+            server.clear_faults()
+
+    def dead_letters(self) -> list[dict[str, Any]]:
+        """As an operator sees them.  Empty while no hub answers."""
+        return [] if (state := self.world.state()) is None else list(views.dead_letters(state))
+
+    def complaints(self) -> list[str]:
+        """Once the systems agree, the hub also has to say that all is well."""
+        if (state := self.world.state()) is None:
+            return ["no hub answers"]
+        letters = [f"a dead letter of {each['flow']} remains: {each['reason']}" for each in self.dead_letters()]
+        return letters or [f"the status says: {problem}" for problem in status.status(state)["problems"]]
+
+    def close(self) -> None:
+        self._receiver.close()

@@ -1,0 +1,210 @@
+"""A catalogue that the ERP and a shop both edit.
+
+Each product has a number, with which all its SKUs begin, and each edit has a value of its own.  So the oracle can tell
+from the final rows alone which edit has won.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Mapping
+from decimal import Decimal
+from random import Random
+from typing import Any, NamedTuple
+
+from crdtsync.devtools.hub_sim.plan import Action, Plan
+from crdtsync.devtools.hub_sim.scenario import Draft, Violation
+from crdtsync.devtools.hub_sim.scenarios.shop import base
+from crdtsync.devtools.hub_sim.scenarios.shop.base import ERP, ShopScenario
+from crdtsync.devtools.hub_sim.world import World
+
+SHOP = "woo"
+SCHEMA = "CREATE TABLE products (sku TEXT PRIMARY KEY, name TEXT, price DECIMAL(12, 2))"
+FLOWS = """
+[entities.product.fields]
+title = "lww"
+price = { type = "decimal" }
+
+[[flows]]
+system = "erp"
+entity = "product"
+direction = "both"
+resource = "products"
+key = "sku"
+map = { title = "name", price = "price" }
+
+[[flows]]
+system = "woo"
+entity = "product"
+direction = "both"
+resource = "products"
+map = { title = "name", price = "regular_price" }
+"""
+WEIGHTS = {"edit": 20, "create": 2, "rename": 1, "delete": 1}
+TITLES = ("Kettle {}", "Cups & saucers {}", "Pot <{}> l")  # the shop stores the last two in another form
+COLUMNS = {"title": "name", "price": "price"}
+SECOND = 1.0  # the shop dates its changes in whole seconds
+
+Product = dict[str, Any]  # sku, title and price
+
+
+class Edit(NamedTuple):
+    """Of a field, or of `exists`.  A creation is an edit of all of them."""
+
+    system: str
+    time: float
+    field: str
+    value: Any
+    replaced: Any
+    is_unguarded: bool  # it fell between the hub's read and its write, in a shop without compare-and-set
+
+
+class Catalogue(ShopScenario):
+    name = "catalogue"
+
+    @classmethod
+    def draw(cls, random: Random, nodes: list[str]) -> Draft:
+        origins, actions = [random.choice((ERP, SHOP)) for _ in range(random.randint(3, 8))], []
+        setup = {"shops": base.draw_shops(random, [SHOP]), "origins": origins}
+        ends = [math.inf] * len(origins)  # by product, until when people edit it
+        for serial, (at, kind) in enumerate(base.draw_writes(random, WEIGHTS), 100):
+            numbers = [number for number, end in enumerate(ends) if at < end]
+            kind = kind if numbers else "create"
+            number = len(ends) if kind == "create" else random.choice(numbers)
+            arguments: dict[str, Any] = {"system": random.choice((ERP, SHOP)), "number": number}
+            if kind == "create":
+                ends.append(math.inf)
+            elif kind == "delete":
+                ends[number] = min(ends[number], at + SECOND)
+            elif kind == "edit":
+                title, price = random.choice(TITLES).format(serial), f"{serial}.50"
+                arguments |= random.choice(({"field": "title", "value": title}, {"field": "price", "value": price}))
+            elif kind == "rename":
+                arguments["sku"] = f"{number}-{serial}"
+            actions.append(Action(at, kind, arguments))
+        return Draft(base.hub_file(FLOWS, nodes, [SHOP]), setup, actions + base.draw_faults(random, actions, [SHOP]))
+
+    def __init__(self, world: World, plan: Plan) -> None:
+        super().__init__(world, plan, SCHEMA)
+        self._shop, self._site = self.shops[SHOP], self.shops[SHOP].site
+        self._edits: dict[int, list[Edit]] = defaultdict(list)  # by product, oldest first
+        self.writers = {"create": self._create, "edit": self._edit, "rename": self._rename, "delete": self._delete}
+        for number, system in enumerate(plan.setup["origins"]):
+            self._create(system, number)
+
+    # -- the writes
+
+    def _create(self, system: str, number: int) -> None:
+        sku, title = f"{number}-new", f"Product {number}"
+        if system == SHOP:
+            self._site.add_product(sku, title, "1", None)
+        else:
+            with self.erp.transaction() as transaction:
+                transaction.insert("products", {"sku": sku, "name": title, "price": 1})
+        for field, value in {"exists": True, "sku": sku, "title": title, "price": Decimal(1)}.items():
+            self._note(system, number, field, value, None)
+
+    def _edit(self, system: str, number: int, field: str, value: str) -> None:
+        if (product := self._find(system, number)) is None:
+            return
+        if system == SHOP:
+            self._site.edit(product["sku"], **{field: value})  # type: ignore[arg-type]
+        else:
+            with self.erp.transaction() as transaction:
+                transaction.update("products", {"sku": product["sku"]}, {COLUMNS[field]: value})
+        self._note(system, number, field, Decimal(value) if field == "price" else value, product[field])
+
+    def _rename(self, system: str, number: int, sku: str) -> None:
+        if (product := self._find(system, number)) is None:
+            return
+        if system == SHOP:
+            self._site.rename(product["sku"], sku)
+        else:
+            with self.erp.transaction() as transaction:
+                transaction.update("products", {"sku": product["sku"]}, {"sku": sku})
+        self._note(system, number, "sku", sku, product["sku"])
+
+    def _delete(self, system: str, number: int) -> None:
+        if (product := self._find(system, number)) is None:
+            return
+        if system == SHOP:
+            self._site.delete(product["sku"])
+        else:
+            with self.erp.transaction() as transaction:
+                transaction.delete("products", {"sku": product["sku"]})
+        self._note(system, number, "exists", False, True)
+
+    def _note(self, system: str, number: int, field: str, value: Any, replaced: Any) -> None:
+        is_unguarded = system == SHOP and self._shop.open_comparisons > 0
+        self._edits[number].append(Edit(system, self.world.clock.time(), field, value, replaced, is_unguarded))
+
+    def _products(self, system: str) -> list[Product]:
+        if system == SHOP:
+            rows = [(sku, item["title"], item["price"]) for sku, item in self._site.products().items()]
+        else:
+            rows = [(row["sku"], row["name"], row["price"]) for row in self.erp.rows("products")]
+        return [
+            {"sku": sku, "title": title, "price": price and Decimal(str(price))} for sku, title, price in sorted(rows)
+        ]
+
+    def _find(self, system: str, number: int) -> Product | None:
+        return next((each for each in self._products(system) if each["sku"].startswith(f"{number}-")), None)
+
+    def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
+        """A restored hub asks which of two values is the later one.  The operator knows."""
+        if conflict["kind"] != "manual":
+            return None
+        edits = self._edits[int(conflict["key"].partition("-")[0])]
+        return {"side": next(edit.system for edit in reversed(edits) if edit.field == conflict["field"])}
+
+    # -- the oracle
+
+    def differences(self) -> list[str]:
+        found = {system: self._products(system) for system in (ERP, SHOP)}
+        return [
+            f"only {system} has {product}"
+            for system, other in ((ERP, SHOP), (SHOP, ERP))
+            for product in found[system]
+            if product not in found[other]
+        ] or self.complaints()
+
+    def check(self) -> None:
+        products = self._products(ERP)
+        for number, edits in self._edits.items():
+            found = [each for each in products if each["sku"].startswith(f"{number}-")]
+            if len(found) > 1:
+                raise Violation(f"doubled: product {number} exists as {found}")
+            _check_existence(number, edits, bool(found))
+            for field, value in found[0].items() if found else ():
+                _check_field(number, edits, field, value)
+
+
+def _check_existence(number: int, edits: list[Edit], exists: bool) -> None:
+    deletions = [edit for edit in edits if edit.value is False]
+    if not exists and not deletions:
+        raise Violation(f"destroyed: nobody has deleted product {number}")
+    for deletion in deletions[-1:] if exists else ():
+        if not any(edit.system != deletion.system and _may_be_later(edit, deletion, edits) for edit in edits):
+            raise Violation(f"returned: product {number} exists after {deletion}")
+
+
+def _check_field(number: int, edits: list[Edit], field: str, value: Any) -> None:
+    """The last edit wins, or one of the other system that its author had not seen and that the hub may date later.
+
+    A deletion replaces the earlier edits of its system, even if the other system brings the product back.
+    """
+    own = [edit for edit in edits if edit.field == field]
+    if (winner := next((edit for edit in own if edit.value == value), None)) is None:
+        raise Violation(f"invented: nobody has given product {number} the {field} {value!r}")
+    for loser in own[own.index(winner) + 1 :]:
+        is_concurrent = loser.system != winner.system and loser.replaced != winner.value
+        is_deleted = any(each.system == loser.system and each.value is False for each in edits[edits.index(loser) :])
+        if not (loser.is_unguarded or is_deleted or (is_concurrent and _may_be_later(winner, loser, edits))):
+            raise Violation(f"lost edit: product {number} has {winner}, and not the later {loser}")
+
+
+def _may_be_later(one: Edit, other: Edit, edits: list[Edit]) -> bool:
+    """The shop has one time for a whole product, so an edit there can get that of any later one."""
+    latest = max(edit.time for edit in edits if edit.system == SHOP) if one.system == SHOP else one.time
+    return latest > other.time - SECOND
