@@ -85,6 +85,30 @@ PLANTS = [
         "for key, id in keys.items()])",
         "for key, id in keys.items()][: max(len(keys) - 1, 1)])",
     ),
+    Plant(
+        "forgotten-return",
+        "A cancellation revises its sale although a count lies between the two, so the goods never return.",
+        "commerce.stock.movements",
+        "MovementReader._revisions",
+        "if line.was_posted and line.time <=",
+        "if False and line.time <=",
+    ),
+    Plant(
+        "blind-write",
+        "A product is written to the shop although it has been edited there since the hub last read it.",
+        "connectors.woocommerce.writer",
+        "Writer._compared",
+        "if event.deleted or _has_other_values(event.data, write):",
+        "if event.deleted:",
+    ),
+    Plant(
+        "repeated-note",
+        "A note or the announcement of a shipment is added again when its write is repeated.",
+        "connectors.woocommerce.order_writes",
+        "OrderWriter.add_note",
+        'comment in each["note"]',
+        "False",
+    ),
 ]
 
 

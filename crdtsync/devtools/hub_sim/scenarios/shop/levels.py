@@ -27,6 +27,9 @@ class Level:
     def take_count(self, count: int, time: float) -> None:
         self.count, self.counted_at, self.movements = count, time, []
 
+    def movements_in_second_of_count(self) -> list[Movement]:
+        return [each for each in self.movements if math.floor(each.time) <= self.counted_at]
+
     def allowed(self) -> set[int]:
         """Mostly there is just one."""
         levels = {self.count}

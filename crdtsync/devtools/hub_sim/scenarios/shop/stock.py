@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import partial
@@ -116,6 +115,7 @@ class Stock(ShopScenario):
         self._levels = {sku: Level(OPENING_LEVEL) for sku in plan.setup["skus"]}
         self._orders: list[Order] = []  # those of which nothing has been returned
         self._postings: list[Posting] = []
+        self._has_ended = False
         self.writers = {
             "count": self._count,
             "receipt": self._receive,
@@ -149,7 +149,7 @@ class Stock(ShopScenario):
         now = self.world.clock.time()
         self._orders.append(Order(self._site.sell(lines), now, lines))
         for sku, units in lines.items():
-            self._levels[sku].movements.append(Movement("sale", now, -units, partial(_is_in_second_of_count, now)))
+            self._levels[sku].movements.append(Movement("sale", now, -units))
 
     def _take_back(self, system: str, age: int, *, is_refund: bool) -> None:
         """`age` is the number of later orders."""
@@ -164,8 +164,9 @@ class Stock(ShopScenario):
             self._site.cancel(order.id)
 
         def is_excused(counted_at: float) -> bool:
+            """A cancelled order does not show what it had taken, so the hub cannot return that after a count."""
             may_be_unknown = is_unread or (not is_refund and self._has_lost_state(order.time, now))
-            return _is_in_second_of_count(now, counted_at) or (may_be_unknown and order.time < counted_at)
+            return may_be_unknown and order.time < counted_at
 
         for sku, units in lines.items():
             self._levels[sku].movements.append(Movement("return", now, units, is_excused))
@@ -196,6 +197,7 @@ class Stock(ShopScenario):
     def heal(self) -> None:
         """After a restore, the tills upload again."""
         super().heal()
+        self._has_ended = True
         if any(fault.kind == "hub restore" for fault in self.world.node_faults):
             for posting in self._postings:
                 self._upload(posting)
@@ -205,8 +207,19 @@ class Stock(ShopScenario):
         if conflict["kind"] != "unexplained":
             return None
         found = next(side for side in conflict["sides"] if side["system"] != "hub")
-        is_count = found["system"] == base.ERP and found["value"] == self._levels[conflict["key"]].count
-        return {"side": base.ERP if is_count else "hub"}
+        level = self._levels[conflict["key"]]
+        if found["system"] == "later":
+            return self._order_within_second(level, counted=conflict["sides"][1]["value"], moved=found["value"])
+        return {"side": base.ERP if (found["system"], found["value"]) == (base.ERP, level.count) else "hub"}
+
+    def _order_within_second(self, level: Level, counted: int, moved: int) -> dict[str, Any] | None:
+        """The hub asks whether the shop's movements in the second of a count came after it."""
+        if counted != level.count or self.world.clock.time() < level.counted_at + 1:
+            return None
+        later = sum(each.amount for each in level.movements_in_second_of_count() if each.kind in ("sale", "return"))
+        if later in (0, moved - counted):
+            return {"side": "later" if later else "hub"}
+        return {"value": max(level.allowed())} if self._has_ended else None  # only some did, so the stock is counted
 
     # -- the oracle
 
@@ -231,8 +244,3 @@ class Stock(ShopScenario):
 
     def check(self) -> None:
         """The levels have been judged already, since a wrong one may still be corrected."""
-
-
-def _is_in_second_of_count(time: float, counted_at: float) -> bool:
-    """The shop's times are whole seconds, so the count may supersede a movement that follows it."""
-    return math.floor(time) <= counted_at
