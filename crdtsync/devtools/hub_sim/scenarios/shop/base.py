@@ -140,10 +140,13 @@ class ShopScenario(Scenario):
 
     def complaints(self) -> list[str]:
         """Once the systems agree, the hub also has to say that all is well."""
+        letters = [f"a dead letter of {each['flow']} remains: {each['reason']}" for each in self.dead_letters()]
+        return letters or self.problems()
+
+    def problems(self) -> list[str]:
         if (state := self.world.state()) is None:
             return ["no hub answers"]
-        letters = [f"a dead letter of {each['flow']} remains: {each['reason']}" for each in self.dead_letters()]
-        return letters or [f"the status says: {problem}" for problem in status.status(state)["problems"]]
+        return [f"the status says: {problem}" for problem in status.status(state)["problems"]]
 
     def close(self) -> None:
         self._receiver.close()

@@ -36,6 +36,7 @@ class Books:
         self._erp, self._sites = erp, {name: shop.site for name, shop in shops.items()}
         self.placed: dict[OrderKey, Lines] = {}  # as they were at first
         self.changed: set[OrderKey] = set()  # by a shop's staff
+        self._removed: dict[str, tuple[OrderKey, str]] = {}  # lines by their keys in the hub, with order and SKU
         self.cancelled: set[OrderKey] = set()  # in the ERP
         self.shipments: dict[str, Shipment] = {}  # by carrier, of which each has its own
         self.notes: dict[OrderKey, list[str]] = defaultdict(list)
@@ -43,17 +44,34 @@ class Books:
     def note_order(self, key: OrderKey, lines: Lines) -> None:
         self.placed[key] = lines
 
+    def note_removal(self, key: OrderKey, sku: str) -> None:
+        """Call it before the shop's staff remove a line."""
+        order = self._sites[key[0]].shop.posts["order"][key[1]]
+        (line,) = (each for each in order.lines if each.product.sku == sku)
+        self._removed[f"{key[0]}-{line.id}"] = key, sku
+
     def note_shipment(self, key: OrderKey, carrier: str, lines: Lines) -> None:
         self.shipments[carrier] = Shipment(key, lines, carrier)
 
     def differences(self, letters: list[dict[str, Any]]) -> list[str]:
         """Raises Violation for what no wait can cure."""
-        return [*self._of_orders(), *self._of_customers(), *self._of_shipments(letters), *self._of_notes()]
+        kept = [self._removed[letter["key"]] for letter in letters if self._is_about_shipped_line(letter)]
+        letters = [letter for letter in letters if not self._is_about_shipped_line(letter)]
+        return [*self._of_orders(kept), *self._of_customers(), *self._of_shipments(letters), *self._of_notes()]
+
+    def _is_about_shipped_line(self, letter: dict[str, Any]) -> bool:
+        """The ERP refuses to delete a line that it has shipped meanwhile."""
+        if letter["entity"] != "order_line" or letter["key"] not in self._removed:
+            return False
+        order, sku = self._removed[letter["key"]]
+        return any(each.order == order and sku in each.lines for each in self.shipments.values())
 
     # -- from the shops to the ERP
 
-    def _of_orders(self) -> Iterator[str]:
+    def _of_orders(self, kept_lines: list[tuple[OrderKey, str]]) -> Iterator[str]:
         in_erp = self._orders_in_erp()
+        for key, sku in kept_lines:
+            in_erp[key]["lines"] = [line for line in in_erp[key]["lines"] if line[0] != sku]
         for key in {**self.placed, **in_erp}:
             found, wanted = in_erp.get(key), self._order_in_shop(key)
             if found != wanted:

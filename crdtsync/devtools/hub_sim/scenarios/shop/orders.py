@@ -108,6 +108,8 @@ class Orders(ShopScenario):
         """A line gets more units, and the last of several goes."""
         if found := self._open_in_shop(system, age):
             number, lines = found
+            if len(lines) > 1:
+                self._books.note_removal((system, number), max(lines))
             self.shops[system].site.edit_order(number, {max(lines): 0} | {min(lines): lines[min(lines)] + 1})
 
     # -- in the ERP
@@ -179,7 +181,7 @@ class Orders(ShopScenario):
     # -- the oracle
 
     def differences(self) -> list[str]:
-        return self._books.differences(self.dead_letters())
+        return self._books.differences(self.dead_letters()) or self.problems()
 
     def check(self) -> None:
         self._books.check_journal()
