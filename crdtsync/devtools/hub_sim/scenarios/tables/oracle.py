@@ -100,7 +100,7 @@ class Oracle:
     # -- values
 
     def _check_value(self, tag: str, column: str, value: Any) -> None:
-        edits = list(self._edits(tag, column))
+        edits = [step for step in self.writes(tag) if step.alters(column)]
         if len({edit.system for edit in edits}) > 1:
             self._count("field edited in several systems")
         if value == _value_of(edits[-1], column):
@@ -110,29 +110,15 @@ class Oracle:
             raise Violation(f"lost edit: {column} of {tag} is {value!r}, but its last edit was {last}")
         self._count("excused: another edit won after a gap")
 
-    def _edits(self, tag: str, column: str) -> Iterator[Step]:
-        """Restores: "A new write to a reverted row brings all its columns, the reverted ones too"."""
-        reverted: set[str] = set()
-        for step in self.steps[tag]:
-            if step.by == "accident" and step.alters(column):
-                reverted.add(step.system)
-            elif step.by == "hub" and step.alters(column):
-                reverted.discard(step.system)
-            elif step.by == "application" and step.system in self._sources and step.after is not None:
-                if step.alters(column) or step.system in reverted:
-                    yield step
-                reverted.discard(step.system)
-
     def _possible_winners(self, tag: str, column: str, edits: list[Step]) -> Iterator[Step]:
         """An edit that only verification finds "counts as made then, so it can win against a later edit" elsewhere."""
         for number, edit in enumerate(edits):
             later = [each for each in edits[number + 1 :] if not self._may_be_gone(tag, column, each)]
-            if not later:
+            was_missed = edit.missed_at or self._is_forgotten(edit)
+            if not later or (was_missed and all(each.system != edit.system for each in later)):
                 yield edit
-            elif all(each.system != edit.system for each in later):
-                is_chosen = later[-1].time < self._chosen_rows.get(tag, 0) + UNREAD_SECONDS
-                if edit.missed_at or self._is_forgotten(edit) or is_chosen:
-                    yield edit
+            elif later[-1].time < self._chosen_rows.get(tag, 0) + UNREAD_SECONDS:
+                yield edit
 
     def _may_be_gone(self, tag: str, column: str, edit: Step) -> bool:
         """Whether a fault may have removed every trace of an edit."""
