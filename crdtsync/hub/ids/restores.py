@@ -12,7 +12,7 @@ above those of all that the restore has kept.  A value that the record has had e
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from crdtsync.hub.config.ids import IdColumns, column_of, match_fields, path_of
 from crdtsync.hub.connector import Event, Gap
@@ -29,15 +29,6 @@ from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.store.state import State
 
 NEWCOMERS = "The database was restored, and has given new rows the ids of lost ones. They are new records."
-
-
-class _Suspect(NamedTuple):
-    """A row that differs from the record of its id."""
-
-    id: int
-    since: int  # just after the last version of that record
-    data: dict[str, Any]
-    states: list[Snapshot]  # of that record, the last one first
 
 
 def setbacks(store: State, table: IdColumns, gaps: Sequence[Gap]) -> set[str]:
@@ -81,7 +72,8 @@ def pair_unlogged_newcomers(
 ) -> bool:
     """`pages` have all rows of a restored table, each also with the hub's keys.  Returns whether it had a newcomer."""
     flow, highest_kept = pairs.flow, 0
-    prefix, suspects = state.link_prefix(flow.entity, flow.link), dict[str, _Suspect]()
+    prefix, states = state.link_prefix(flow.entity, flow.link), dict[str, list[Snapshot]]()  # by the key of a record
+    suspects = []
     for page in pages:
         work = Work(store)
         for event, row in page:
@@ -92,14 +84,15 @@ def pair_unlogged_newcomers(
             if all(_likeness(config, flow, [link.known], row.data).values()):
                 highest_kept = max(highest_kept, id)
             else:
-                suspects[key] = _Suspect(id, int(link.version) + 1, row.data, [link.known])
-    suspects = {key: each for key, each in suspects.items() if each.id > highest_kept}
+                suspects.append((id, int(link.version) + 1, key, row.data))
+                states[key] = [link.known]
+    suspects = [each for each in sorted(suspects, reverse=True) if each[0] > highest_kept]
     for entry in ChangeLog(store).entries(flow.entity) if suspects else ():
-        if entry.change.key in suspects and entry.change.old:
-            suspects[entry.change.key].states.append(entry.change.old)
+        if entry.change.key in states and entry.change.old:
+            states[entry.change.key].append(entry.change.old)
     found = []
-    for id, since, data, states in sorted(suspects.values(), key=lambda each: -each.id):
-        is_unchanged = _likeness(config, flow, states, data)
+    for id, since, key, data in suspects:
+        is_unchanged = _likeness(config, flow, states[key], data)
         if all(is_unchanged.values()):
             break  # the restore has only reverted it, so it has kept the lower ids too
         if not _is_same_row(config, flow, is_unchanged):

@@ -16,7 +16,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.rereads import read_again
 from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.kit.connector_faults import check_page
-from crdtsync.hub.logs.standbys import is_replicated
+from crdtsync.hub.logs.standbys import await_standby
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.records.generated_keys import note_generated_keys
 from crdtsync.hub.store import state
@@ -26,7 +26,6 @@ from crdtsync.hub.tasks.worker import WAKE, Worker
 log = logging.getLogger("crdtsync.hub")
 
 POLL_SPACING = 0.5  # s at least between polls on demand
-STANDBY_LOOK = 0.02  # s
 
 Method = Literal["stream", "poll"]
 
@@ -101,8 +100,8 @@ class PageReader:
                     self._note_progress(worker, page, until)
                 worker.succeeded()
                 self.unstarted.discard(method)
-                if method == "stream" and not (yield from self._await_standby(worker, page)):
-                    return False
+                if method == "stream" and not self._pipeline.layouts.standing.alone:
+                    yield from self._await_standby(worker, page)
                 if worker.paused and not page.unfinished:
                     return False
                 if page.events:
@@ -118,20 +117,15 @@ class PageReader:
         self.unstarted.discard(method)
         return True
 
-    def _await_standby(self, worker: Worker, page: Page) -> Steps[bool]:
-        """Returns whether the stream may go on, which acknowledges the page."""
-        pipeline = self._pipeline
-        if pipeline.layouts.standing.alone or pipeline.config.partition is not None:
-            return True
-        self._is_unreplicated |= bool(page.events) and not worker.connector.marks_own_writes
+    def _await_standby(self, worker: Worker, page: Page) -> Steps[None]:
+        """The connector acknowledges the page when it is asked for the next.  Partitions have no connection."""
+        config = self._pipeline.config
+        if page.events and config.partition is None and not worker.connector.marks_own_writes:
+            self._is_unreplicated = True
         if self._is_unreplicated and page.acknowledges:
             token = self._store.bucket.token()
-            while not is_replicated(self._store, pipeline.config.systems[self._system], token):
-                if worker.stopping:
-                    return False
-                yield STANDBY_LOOK
+            yield from await_standby(self._store, config.systems[self._system], token, lambda: worker.stopping)
             self._is_unreplicated = False
-        return True
 
     def _begin(self, method: Method, worker: Worker) -> Any:
         """Call it before the first page of a connection.  Returns the stored position."""

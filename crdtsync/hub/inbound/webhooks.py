@@ -16,7 +16,7 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.connector_faults import ConnectorBug, check_receipt, describe
 from crdtsync.hub.logs import queues
-from crdtsync.hub.logs.standbys import is_replicated
+from crdtsync.hub.logs.standbys import await_standby
 from crdtsync.listener import content_coding
 from crdtsync.listener.asgi import Message, Receive, Send
 from crdtsync.support import threads
@@ -27,7 +27,6 @@ BODY_SECONDS = 30
 GATHER_SECONDS = 0.002
 RETRY_AFTER = b"5"
 STANDBY_SECONDS = 1.0  # for which an answer waits for a standby.  Senders give up after a few
-STANDBY_LOOK = 0.02  # s
 
 
 def _refusal(status: int, text: str) -> Receipt:
@@ -95,16 +94,12 @@ class Inbox:
 
     def _sync(self, systems: set[str]) -> None:
         """Raises Unavailable if no standby has the events.  They stay here, and their repeat does no harm."""
-        pipeline, store = self._pipeline, self._pipeline.state
+        store, config, clock = self._pipeline.state, self._pipeline.config, self._pipeline.clock
         store.node.sync()
-        if pipeline.layouts.standing.alone:
-            return
-        token, deadline = store.logs.bucket.token(), pipeline.clock.monotonic() + STANDBY_SECONDS
-        for system in systems:
-            while not is_replicated(store, pipeline.config.systems[system], token):
-                if pipeline.clock.monotonic() > deadline:
-                    raise Unavailable("No other hub has confirmed that it has the event.")
-                pipeline.clock.sleep(STANDBY_LOOK)
+        end = clock.monotonic() + STANDBY_SECONDS
+        for system in () if self._pipeline.layouts.standing.alone else map(config.systems.__getitem__, systems):
+            for rest in await_standby(store, system, store.logs.bucket.token(), lambda: clock.monotonic() > end):
+                clock.sleep(rest)
 
     def close(self) -> None:
         self._pool.shutdown(wait=False)

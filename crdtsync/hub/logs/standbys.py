@@ -6,55 +6,50 @@ would leave it behind.  Databases need none of this, since their logs are kept; 
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
 
 from crdtsync import errors
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.spec import System
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import State, digest
 
 CALL_SECONDS = 1.0
-ARRIVAL_SECONDS = 0.02  # for which a standby waits for the rows, before it is asked again
+LOOK_SECONDS = 0.02
 
 
 def _call_name(store: State) -> str:
-    return f"hub/{store.name}/confirm"
+    return f"hub/{digest(store.name)}/confirm"
 
 
-class Confirmations:
-    """Answers the other hubs, between `start` and `stop`."""
+def offer_confirmations(store: State) -> Callable[[], None]:
+    """Answer the other hubs until the result is called."""
 
-    def __init__(self, store: State) -> None:
-        self._store, self._answering = store, ExitStack()
+    def confirm(_caller: str, token: bytes) -> bytes:
+        store.node.wait_for(token.decode(), LOOK_SECONDS)  # the caller asks again if that fails
+        store.node.sync()
+        return b""
 
-    def start(self) -> None:
-        self._answering.enter_context(self._store.node.answer(_call_name(self._store), self._confirm))
-
-    def stop(self) -> None:
-        self._answering.close()
-
-    def _confirm(self, _caller: str, token: bytes) -> bytes:
-        try:
-            self._store.node.wait_for(token.decode(), ARRIVAL_SECONDS)
-        except errors.WaitTimeout:
-            return b""
-        self._store.node.sync()
-        return token
+    return store.node.answer(_call_name(store), confirm).close
 
 
-def is_replicated(store: State, system: System, token: str) -> bool:
-    """Whether a hub that could take the system over has the writes of a token on disk, or there is no such hub."""
-    seen = heartbeats.seen_by_standbys(store, system)
-    is_awaited = False
+def await_standby(store: State, system: System, token: str, gives_up: Callable[[], bool]) -> Iterator[float]:
+    """Yields rests until a hub that could take the system over has a token's writes on disk, or there is no such hub.
+
+    Raises Unavailable if it gives up.
+    """
+    while not _is_replicated(store, system, token):
+        if gives_up():
+            raise Unavailable("No other hub has confirmed that it has the events.")
+        yield LOOK_SECONDS
+
+
+def _is_replicated(store: State, system: System, token: str) -> bool:
+    seen, is_awaited = heartbeats.seen_by_standbys(store, system), False
     for node in sorted(seen, key=seen.__getitem__, reverse=True):
         try:
-            if store.node.call(node, _call_name(store), token.encode(), timeout=CALL_SECONDS):
-                return True
-        except (errors.NotOffered, errors.UnsupportedByMember):  # it has stopped, or is of an earlier release
-            continue
-        except errors.Closed:
-            raise
-        except errors.CrdtsyncError:
-            pass
-        is_awaited = True
+            store.node.call(node, _call_name(store), token.encode(), timeout=CALL_SECONDS)
+            return True
+        except errors.CrdtsyncError as error:  # one that offers nothing has stopped, or is of an earlier release
+            is_awaited |= not isinstance(error, errors.NotOffered | errors.UnsupportedByMember)
     return not is_awaited

@@ -10,6 +10,7 @@ from crdtsync.hub.core.pages import Item
 from crdtsync.hub.gate.gate import Gate
 from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
+from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.steps import Steps
@@ -66,6 +67,7 @@ class Writer:
         connector, writes = self._worker.connector, [item.write for item in items]
         if self._may_have_json_null and not connector.has_json_null:
             writes = list(map(_without_json_null, writes))
+        require_current_term()  # the node may have stood still since it planned
         try:
             results = connector.write(self._flow, writes)
         except ITEM_ERRORS as error:

@@ -22,7 +22,6 @@ from crdtsync.hub.kit.terms import Term, token_after
 from crdtsync.hub.leases.coordinator import Lease, Session, View
 from crdtsync.hub.leases.keeper import Keeper
 from crdtsync.hub.leases.settings import coordinator_for
-from crdtsync.hub.logs.standbys import Confirmations
 from crdtsync.hub.runtime.roles import Roles, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -69,10 +68,9 @@ class ByMajority:
         self._terms: dict[str, Term] = {}
         self._without_cluster: set[str] = set()  # roles whose terms began before the cluster had an id
         self._token, self._interval = 0, heartbeat_interval(config)
-        self._task, self._confirmations = Task("terms", self._run(), store.clock), Confirmations(store)
+        self._task = Task("terms", self._run(), store.clock)
 
     def start(self, scheduler: Scheduler) -> None:
-        self._confirmations.start()
         self._task.start(scheduler)
 
     def _run(self) -> Steps[None]:
@@ -117,7 +115,6 @@ class ByMajority:
         return {}
 
     def stop(self) -> None:
-        self._confirmations.stop()
         self._task.stop()
         self._task.join(self._seconds)
         for term in self._terms.values():
@@ -136,7 +133,7 @@ class ByLeases:
             interval=heartbeat_interval(config),
             redact=config.redact,
         )
-        self._confirmations, self._is_able = Confirmations(store), False
+        self._is_able = False
         self._unheard_since: dict[str, float] = {}  # by node, of those that have a session
         self._outnumbered_at = -math.inf
         self._with_other_rule: list[str] = []  # nodes
@@ -144,7 +141,6 @@ class ByLeases:
         self._heartbeat_time = 0.0  # of this node's last one in the store
 
     def start(self, scheduler: Scheduler) -> None:
-        self._confirmations.start()
         self._keeper.start()
 
     def terms(self, running: Set[str], ending: Set[str]) -> dict[str, Term]:
@@ -223,5 +219,4 @@ class ByLeases:
         return {"leases": status | {"succeeded": self._renewed, "warnings": warnings}}
 
     def stop(self) -> None:
-        self._confirmations.stop()
         self._keeper.stop()

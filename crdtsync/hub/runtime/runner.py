@@ -22,6 +22,7 @@ from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.inbound.webhooks import WebhookApp
 from crdtsync.hub.kept.restorer import restorers
 from crdtsync.hub.logs import heartbeats
+from crdtsync.hub.logs.standbys import offer_confirmations
 from crdtsync.hub.logs.stats import Totals
 from crdtsync.hub.outbound.flows import OutboundFlows
 from crdtsync.hub.outbound.ordered.joint import JointWriter
@@ -117,6 +118,7 @@ class Hub:
         self._server = self._listen()
         self.address = self._server.address if self._server else ""
         self._upkeep = Upkeep(self.pipeline)
+        self._stop_confirming = offer_confirmations(self.pipeline.state)
         self._supervisor = Worker(self.pipeline, "roles", self._supervise)
         try:
             if self.pipeline.spans:
@@ -206,6 +208,7 @@ class Hub:
         if self.partitions is not None:
             self.partitions.stop()
         self._coordination.stop()
+        self._stop_confirming()
         self.pipeline.layouts.stop_merging()
         if self.pipeline.spans:
             self.pipeline.spans.tracer.close()

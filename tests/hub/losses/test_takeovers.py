@@ -6,6 +6,8 @@ from http.client import HTTPConnection
 
 import pytest
 
+from crdtsync.devtools.hub_sim.systems import Cache
+from crdtsync.hub.gate.gate import Gate
 from crdtsync.hub.kit.terms import Term
 from crdtsync.hub.store import state
 from tests.hub import helpers
@@ -71,6 +73,24 @@ def test_a_term_ends_while_the_machine_is_suspended(site):
     clock.skew += 60  # the monotonic clock has stood still
     term.extend(clock.monotonic() + 5)
     assert term.is_over
+
+
+def test_a_node_that_wakes_after_it_has_planned_a_batch_does_not_send_it(site, monkeypatch):
+    erp, cache = site.database("erp"), Cache(site.network)
+    site.network["cache"] = cache
+    site.start(flow("erp", "in") + flow("cache", "out"), systems=THREE_NODES, nodes="abc")
+    write, late = Gate.write, []
+
+    def suspend_first(gate, connector, *arguments):
+        monkeypatch.setattr(Gate, "write", write)
+        connector.clock.skew += 60
+        return write(gate, connector, *arguments)
+
+    monkeypatch.setattr(Gate, "write", suspend_first)
+    site.network.after_call = lambda call: late.append(call.connector.term.is_over) if call.method == "write" else None
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 10)")
+    site.until(lambda: late)
+    assert late == [False]
 
 
 def test_a_webhook_is_accepted_only_once_a_standby_has_it(crdtsync_cluster, hub, systems):
