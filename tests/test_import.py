@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib import import_module
+
+from crdtsync.support.moved import MOVED
 
 HEAVY = ("numpy", "grpc", "click", "rich")
 
@@ -29,3 +32,13 @@ def test_public_names_are_pinned() -> None:
     for name in crdtsync.__all__:
         assert getattr(crdtsync, name) is not None
     assert {"open", "Node", "Config", "CrdtsyncError", "__version__"} <= set(crdtsync.__all__)
+
+
+def test_an_old_path_works_as_the_first_import() -> None:
+    code = "import crdtsync.bounds as old, crdtsync.settings.bounds as new; assert old is new"
+    subprocess.run([sys.executable, "-W", "error", "-c", code], check=True)
+
+
+def test_every_old_path_gives_the_moved_module() -> None:
+    for old, new in MOVED.items():
+        assert import_module(f"crdtsync.{old}") is import_module(f"crdtsync.{new}")
