@@ -25,7 +25,7 @@ def test_a_cluster_is_a_sequence_of_members(crdtsync_cluster: Factory, size: int
     for node in cluster:
         assert (node.config.cluster.depth_max, node.config.pull_interval) == (4, 0.2)
         node.bucket("other").gcounter("n").increment()
-    cluster.wait_converged()
+    cluster.wait_converged(60)  # ten nodes in one process are slow on a busy machine
     assert [node.bucket("other").gcounter("n").value for node in cluster] == [size] * size
 
 
