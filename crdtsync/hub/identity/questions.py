@@ -56,8 +56,11 @@ class Question:
             return asked.conflict
 
     def withdraw(self, reason: str) -> None:
-        if (asked := self._asked(self._store)) is not None:
-            flow_conflicts.lapse(self._store, asked.conflict, reason)
+        """Two nodes that were cut off from each other may both have asked, and the row names only one conflict."""
+        for row in flow_conflicts.open_conflicts(self._store, "identity"):
+            if row["sides"][0]["system"] == self._system:
+                flow_conflicts.lapse(self._store, row["id"], reason)
+        if self._asked(self._store) is not None:
             self._store.rows.delete(self._key)
 
     def _open(self, reason: str, is_renamed: bool) -> str:
