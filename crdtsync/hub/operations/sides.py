@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec.structs import astuple, replace
@@ -61,7 +62,7 @@ def _side_of(route: Route, routes: list[Route]) -> Side:
         each.mapper
         for each in routes
         if each.flow.each and each.flow.link == route.flow.link and not (each.flow.dry_run or each.traits.gives_way)
-        if isinstance(each.mapper, ElementMapper) and not each.flow.transform  # which may add the present time
+        if isinstance(each.mapper, ElementMapper)
     ]
     if lists:
         return DocumentSide(route, lists)
@@ -253,8 +254,10 @@ class DocumentSide(Side):
         for key, event in records:
             self._missed.pop(key, None)
             with suppress(Invalid):  # then it is in quarantine
-                missed = [each.flow.entity for each in self._lists if has_missed(work, each, self.flow, key, event)]
-                self._missed |= {key: missed} if missed and self.values(event) is not None else {}
+                differing = (each for each in self._lists if has_missed(work, each, self.flow, key, event))
+                missed = [each.flow.entity for each in differing if not _is_stamped(each, event)]
+                if missed and self.values(event) is not None:
+                    self._missed[key] = missed
         return records
 
     def differences(self, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
@@ -264,6 +267,12 @@ class DocumentSide(Side):
 
     def is_news(self, key: str, event: Event, link: Link) -> bool:
         return key in self._missed or super().is_news(key, event, link)
+
+
+def _is_stamped(mapper: ElementMapper, event: Event) -> bool:
+    """Whether a transform adds the present time to the elements, which would then always differ."""
+    elements = mapper.elements(event.data).found if mapper.flow.transform else []
+    return any(stamped(mapper.read(each) or {}, partial(mapper.read, each), each.values()) for each in elements)
 
 
 class Target(Side):

@@ -149,6 +149,25 @@ def test_one_backfill_reads_the_lists_too_and_verification_repairs_them(hub, sys
     assert (items(running.node), report["drift"]) == ({"s0": 7}, 0)
 
 
+def unchanged(values, element):
+    return values
+
+
+def with_a_stamp(values, element):
+    return values | {"read_at": datetime.now(UTC).isoformat()}
+
+
+@pytest.mark.parametrize(("transform", "quantity"), [("unchanged", 7), ("with_a_stamp", 1)])
+def test_transformed_elements_are_verified_unless_they_always_differ(hub, systems, transform, quantity):
+    till = systems["till"]
+    till.put(0, "receipts", state="open", items=[{"position": 1, "sku": "a", "quantity": 1}])
+    lists = f'{LIST_FLOW}transform = "{__name__}:{transform}"\n'
+    running = ready(hub(ENTITIES + system("till") + HEADER + "verify_every = 0\n" + lists))
+    till.records["receipts", 0]["items"] = [{"position": 1, "sku": "a", "quantity": 7}]
+    (report,) = verify.verify(running.pipeline.state)
+    assert (items(running.node), report["drift"]) == ({"a": quantity}, 0)
+
+
 @pytest.mark.parametrize("header", [HEADER, ""])
 def test_documents_that_arrive_by_http(hub, header):
     till = '[hub]\nlisten = "127.0.0.1:0"\n[systems.till]\ntype = "http"\nwebhook_token = "a-token-of-the-till"\n'
