@@ -66,6 +66,8 @@ ADAPTERS = {
     "hub-plain": ("crdtsync.devtools.bench.adapters.catalogue", "PlainCatalogue"),
     "hub-derived": ("crdtsync.devtools.bench.adapters.catalogue", "DerivedCatalogue"),
     "hub-derived-10x": ("crdtsync.devtools.bench.adapters.catalogue", "LargeDerivedCatalogue"),
+    "hub-tables-1x": ("crdtsync.devtools.bench.adapters.many_tables", "ManyTables"),
+    "hub-tables-10x": ("crdtsync.devtools.bench.adapters.many_tables", "TenTimesTheTables"),
     "hub-settled": ("crdtsync.devtools.bench.adapters.settled_stores", "SettledHub"),
     "crdtsync-orders": ("crdtsync.devtools.bench.adapters.settled_stores", "DirectOrders"),
     "debezium": ("crdtsync.devtools.bench.adapters.debezium", "Debezium"),

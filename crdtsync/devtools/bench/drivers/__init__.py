@@ -42,6 +42,7 @@ DRIVERS = {
     "hub_changes": "crdtsync.devtools.bench.drivers.hub_changes",
     "hub_tables": "crdtsync.devtools.bench.drivers.hub_tables",
     "hub_derived": "crdtsync.devtools.bench.drivers.hub_derived",
+    "hub_many_tables": "crdtsync.devtools.bench.drivers.hub_many_tables",
     "hub_size": "crdtsync.devtools.bench.drivers.hub_size",
     "hub_latency": "crdtsync.devtools.bench.drivers.hub_latency",
     "hub_verification": "crdtsync.devtools.bench.drivers.hub_verification",
