@@ -41,6 +41,7 @@ if TYPE_CHECKING:
 
 OBJECTS_AT_ONCE = 256  # objects read per hold of the store lock: a millisecond or two
 IDLE_INTERVAL = 1.0  # s after which a waiting reader moves past the changes of other keys
+QUIET_EVENTS = 50  # events of other keys that a listening reader scans; it skips a longer run
 IDLE_EVENTS = 5000  # events of other keys after which an idle reader commits by itself
 IDLE_SECONDS = 60.0  # s after which it commits even if there were fewer
 SKIP_STEPS = 200  # steps without a change after which `read` returns: half a million events
@@ -216,7 +217,7 @@ class FeedReader:
         after, bucket = last.position(), self._store.buckets.get(self.options.bucket)
         if self._quiet and bucket is not None and bucket.notified_clock is None:
             now = self._store.buckets.clock(bucket.name)
-            if (events := sum(seq - after.get(actor, 0) for actor, seq in now.items())) > WINDOW:
+            if (events := sum(seq - after.get(actor, 0) for actor, seq in now.items())) > QUIET_EVENTS:
                 self._skipped += events
                 return now
         return after

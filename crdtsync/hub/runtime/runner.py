@@ -310,7 +310,7 @@ class Hub:
             "failover_after": self.config.hub.failover_after,
             "systems": list(self.config.systems),
             "roles": [*self._held, *self._released],
-            "workers": self.workers(),
+            "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
             "format": state.FORMAT,
             "awaited": self._awaited,
         }
@@ -320,3 +320,8 @@ class Hub:
         """The state of each task on this node, by names such as `stream/erp` and `out/cache.product`."""
         of_roles = {worker.name: worker.status() for workers in list(self._held.values()) for worker in workers}
         return of_roles | self._coordination.workers()
+
+
+def _is_reported(name: str, status: dict[str, Any]) -> bool:
+    """Each entity has followers, which would fill the heartbeat.  Only their failures matter."""
+    return bool(status["failures"]) or not name.startswith(("records/", "links/"))

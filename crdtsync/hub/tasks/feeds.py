@@ -7,7 +7,7 @@ from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Signal
 
 REFRESH_MIN, REFRESH_MAX = 0.2, 30.0  # s
-REFRESH_PER_ENTITY = 0.03  # s
+REFRESH_PER_ENTITY = 0.05  # s
 
 
 def refresh_seconds(config: HubConfig) -> float:

@@ -13,6 +13,7 @@ from crdtsync.hub.logs import cursors, metrics, undo_log
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store import state
+from crdtsync.hub.tasks.feeds import refresh_seconds
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import Job, Worker
 
@@ -31,7 +32,7 @@ class Retainer:
         # Each sweep runs ten times within its period, and at least this often.
         self._intervals: dict[Job, float] = {
             self._events: min(keep.events / 10, 60),
-            self._changes: min(keep.changes / 10, 5),
+            self._changes: min(keep.changes / 10, max(5, 2 * refresh_seconds(pipeline.config))),
             self._undos: min(keep.changes / 10, 3600),
             self._kept_rows: min(keep.changes / 10, 60),
             self._metrics: min(keep.metrics / 10, 3600),

@@ -12,6 +12,7 @@ from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import Source
 
 PUBLISH_SECONDS = 5.0  # how often to try the flows that are blocked, and to test the others in full
+SECONDS_PER_TABLE = 0.1  # the same for many tables, while none is blocked
 
 
 class Watch:
@@ -33,7 +34,8 @@ class Watch:
         if not sources:
             raise Unavailable(next(iter(blocked.values())))
         self.sources, self.blocked = sources, blocked
-        self._catalog, self._publish_at = self._read_catalog(), time.monotonic() + PUBLISH_SECONDS
+        rest = PUBLISH_SECONDS if blocked else max(PUBLISH_SECONDS, SECONDS_PER_TABLE * len(sources))
+        self._catalog, self._publish_at = self._read_catalog(), time.monotonic() + rest
         if any(self._is_outdated(source) for source in sources):  # a migration came between the two queries
             return self.look(thoroughly=True)
         is_loaded = self._note_publication()
