@@ -24,8 +24,21 @@ PLACEMENT = (ROOT / "docs/guide/placement.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT + PLACEMENT, re.MULTILINE | re.DOTALL)
 CLASSES = [crdtsync.Client, RemoteBucket, RemoteWatcher, WriteStream, AsyncBucket, AsyncClient,
            AsyncWatcher, AsyncWriteStream]  # fmt: skip
-INTERNAL = {"refused", "write", "elements", "count", "rpc", "write_all", "write_columns", "read_columns",
-            "scan_columns", "values_of", "call", "lookup", "view"}  # called by handles
+INTERNAL = {
+    "refused",
+    "write",
+    "elements",
+    "count",
+    "rpc",
+    "write_all",
+    "write_columns",
+    "read_columns",
+    "scan_columns",
+    "values_of",
+    "call",
+    "lookup",
+    "view",
+}  # called by handles
 
 
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))

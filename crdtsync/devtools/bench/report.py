@@ -106,9 +106,7 @@ def _conditions(runs: Sequence[Run]) -> list[str]:
         lines.append(_load(usual))
     if large:  # these come from a separate command, run at another time
         each = ", ".join(f"{run.workload.name} ({run.repetitions})" for run in large)
-        lines.append(
-            f"Measured at size full (number of samples in parentheses): {each}. {_load(large)}"
-        )
+        lines.append(f"Measured at size full (number of samples in parentheses): {each}. {_load(large)}")
     return lines
 
 

@@ -84,7 +84,11 @@ def run(workload: Workload, plan: Plan, progress: Progress) -> Run:
 
 
 def _take_samples(
-    workload: Workload, plan: Plan, place: Path, systems: dict[str, Measured], skipped: dict[str, str],
+    workload: Workload,
+    plan: Plan,
+    place: Path,
+    systems: dict[str, Measured],
+    skipped: dict[str, str],
     progress: Progress,
 ) -> None:
     """Sample each system once per repetition. Raises TimeoutError when the plan's deadline has passed."""
@@ -124,9 +128,7 @@ def _systems(workload: Workload, plan: Plan, progress: Progress) -> tuple[dict[s
             skipped[name] = reason
             progress(f"{workload.name}: {name} is skipped: {reason}")
         else:
-            systems[name] = Measured(
-                kind.title, kind.version(), kind.semantics, kind.durability, keeps=kind.keeps
-            )
+            systems[name] = Measured(kind.title, kind.version(), kind.semantics, kind.durability, keeps=kind.keeps)
     return systems, skipped
 
 

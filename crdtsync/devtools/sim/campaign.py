@@ -74,8 +74,10 @@ class Report(msgspec.Struct):
             f"seeds {self.first} to {self.first + self.seeds - 1}: {counted} with faults, {len(self.failed)} failed, "
             f"{self.processor_seconds / max(1, self.seeds):.3f} s of processor time each",
             *(f"seed {seed}: {problem.splitlines()[0]}" for seed, problem in self.failed.items()),
-            *(f"seed {seed} failed once and passes after a fix: {problem.splitlines()[0]}"
-              for seed, problem in self.passing.items()),
+            *(
+                f"seed {seed} failed once and passes after a fix: {problem.splitlines()[0]}"
+                for seed, problem in self.passing.items()
+            ),
             "",
             f"{'per seed':<28}{'min':>10}{'median':>10}{'max':>10}",
         ]

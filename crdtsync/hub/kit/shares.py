@@ -1,8 +1,8 @@
 """Which partition has a record.  Stored records depend on the answer, so it never changes.
 
-Databases compute it too, so that each partition can ask for only its rows (`connectors/sql/share_filter.py`).  SQL cannot
-find a key's plain form.  So the formula ignores all that `plain_form` changes in a *regular* key, which is one without
-a match of `IRREGULAR`:
+Databases compute it too, so that each partition can ask for only its rows (`connectors/sql/share_filter.py`).  SQL
+cannot find a key's plain form.  So the formula ignores all that `plain_form` changes in a *regular* key, which is one
+without a match of `IRREGULAR`:
 
 1. Take the key in lower case, without `PUNCTUATION`.
 2. If only digits are left, the hash is the number that the last 18 make, times `MULTIPLIER`, modulo `PRIME`.

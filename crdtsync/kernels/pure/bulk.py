@@ -319,9 +319,7 @@ def _object_end(rows: list[tuple[bytes, bytes]], start: int) -> tuple[int, int]:
     return end, name
 
 
-def singles_gather(
-    rows: list[tuple[bytes, bytes]], code: bytes, most: int
-) -> tuple[bytes, bytes, list[bytes], int]:
+def singles_gather(rows: list[tuple[bytes, bytes]], code: bytes, most: int) -> tuple[bytes, bytes, list[bytes], int]:
     """Collect up to `most` live single-row objects of type `code` from sorted rows.
 
     Returns (key offsets, key data, encoded rows, rows consumed).

@@ -63,5 +63,3 @@ def verify(task: Task, params: Params) -> list[Check]:
     found, wanted = system.sum_scanned(), (task.expected or {})["total"]
     system.close()
     return [Check("nothing is lost with kill -9", found == wanted, f"{found} of {wanted}")]
-
-

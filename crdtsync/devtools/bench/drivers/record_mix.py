@@ -56,9 +56,7 @@ def draw(rng: random.Random, keys: Sequence[str], params: Params) -> list[Operat
     """Draw all operations of a sample, on zipfian keys."""
     chosen = rng.choices(keys, cum_weights=datasets.zipfian(len(keys)), k=params.warm_up + params.operations)
     return [
-        (key, rng.choice(datasets.FIELDS), datasets.value(rng))
-        if rng.random() < params.update
-        else (key, None, "")
+        (key, rng.choice(datasets.FIELDS), datasets.value(rng)) if rng.random() < params.update else (key, None, "")
         for key in chosen
     ]
 
