@@ -1,0 +1,39 @@
+"""A server is restored, and the application writes to it before the hub is back."""
+
+import pytest
+
+from crdtsync.hub.operations import actions
+from crdtsync.hub.store import state
+from tests.hub.helpers import ready, rows, until
+from tests.hub.ids.databases import MariaDB, Postgres, hub_file, letters, until_names
+from tests.hub.servers.mysql import MariaDBServer
+from tests.hub.servers.postgres import PostgresServer
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", [PostgresServer, MariaDBServer])
+def test_a_row_that_gets_a_lost_id_is_a_new_record(hub, office, kind):
+    with kind() as server:
+        name = server.create_database()
+        branch = Postgres("branch", server.dsn(name)) if kind is PostgresServer else MariaDB("branch", server.url(name))
+        both = [office.create(), branch.create()]
+        branch.add("Ada")
+        running = ready(hub(hub_file(*both)))
+        until_names(both, "Ada")
+        server.stop()
+        server.save()
+        server.start()
+        lost = branch.add("Ben")
+        until_names(both, "Ada", "Ben")
+        running.stop()
+        server.restore()
+        if kind is PostgresServer:  # as in a base backup
+            branch("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+        assert branch.add("Cleo") == lost
+        running = hub(hub_file(*both))
+        until(lambda: rows(running, state.OPEN_CONFLICTS))
+        (conflict,) = rows(running, state.OPEN_CONFLICTS)
+        actions.resolve(running.pipeline.state, conflict["id"], by="me", reason="Keep them.", side="hub")
+        until_names(both, "Ada", "Ben", "Cleo")
+        assert letters(running) == []
+        running.stop()
