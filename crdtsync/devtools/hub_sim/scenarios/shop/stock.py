@@ -216,10 +216,10 @@ class Stock(ShopScenario):
         """The hub asks whether the shop's movements in the second of a count came after it."""
         if counted != level.count or self.world.clock.time() < level.counted_at + 1:
             return None
-        later = sum(each.amount for each in level.movements_in_second_of_count() if each.kind in ("sale", "return"))
+        later = level.tied_amount(level.movements)
         if later in (0, moved - counted):
             return {"side": "later" if later else "hub"}
-        return {"value": max(level.allowed())} if self._has_ended else None  # only some did, so the stock is counted
+        return {"value": level.true_level} if self._has_ended else None  # only some did, so the stock is counted
 
     # -- the oracle
 
