@@ -89,6 +89,9 @@ def _file(config: HubConfig) -> Iterator[Row]:
     yield from (
         _finding("warning", where, "", message) for where, message in chain(without_listener(config), risks(config))
     )
+    if config.hub.retention.dead_letters:
+        message = "A dead letter that expires takes its event or delivery with it. Remove `dead_letters` to keep them."
+        yield _finding("warning", config.where("hub", "retention", "dead_letters"), "", message)
     for index, level in enumerate(config.hub.escalation):
         where = config.where("hub", "escalation", index, "secret")
         try:
@@ -120,9 +123,12 @@ def _system(config: HubConfig, name: str, connect: bool, answers: dict[str, Iden
     if len(set(system.nodes)) == 2 and system.quorum and not has_leases:
         message = (
             f"With two `nodes`, {system.nodes[1]} has no majority while {system.nodes[0]} is down, so {name} cannot "
-            "fail over. List a third node as a witness (it needs no hub), set `coordination`, or set quorum = false."
+            "fail over. List a third node as a witness (it needs no hub), or set `coordination`."
         )
         found.append(Problem(message, key="nodes", warning=True))
+    if not (system.quorum or has_leases or len(set(system.nodes)) == 1):
+        message = f"With quorum = false, both sides of a partition write to {name}, so deliveries can be doubled."
+        found.append(Problem(f"{message} List three `nodes` instead.", key="quorum", warning=True))
     if config.flows and not config.flows_of(name):
         found.append(Problem("No flow uses this system.", warning=True))
     try:
