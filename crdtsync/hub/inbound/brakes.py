@@ -12,10 +12,13 @@ from typing import NamedTuple
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
+from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import allowances
 from crdtsync.hub.gate.policy import BRAKE_ROWS_MIN, Harm, judge
 from crdtsync.hub.ids.translator import connect
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.store import state
 
 WINDOW_SECONDS = 60
 RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
@@ -39,6 +42,7 @@ class Brake:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         flow = self.flow = route.flow
         self._config, self._store, self._fingerprint = pipeline.config, pipeline.state, route.fingerprint
+        self._mapper = route.mapper
         self._partitions = route.share.partitions if route.share else 1
         readers = [each for each in pipeline.config.flows_about(flow.entity) if each.inbound]
         has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
@@ -62,7 +66,17 @@ class Brake:
         return not self._rows_are_records and not 0 < self.flow.explicit_deletes_max < self._deletions
 
     def is_deletion(self, event: Event) -> bool:
-        return event.deleted and not (event.own or event.erase) and self.flow.resource in ("", event.resource)
+        if event.own or event.erase or self.flow.resource not in ("", event.resource):
+            return False
+        return event.deleted or (bool(self.flow.where) and event.type == "update" and self._withdraws(event))
+
+    def _withdraws(self, event: Event) -> bool:
+        """Whether a row leaves the flow's `where`, so that the targets would delete it."""
+        with suppress(Invalid):
+            if self.flow.deletes and not self._mapper.matches(event.data) and (key := self._mapper.key(event.data)):
+                (row,) = self._store.rows.packed(state.merged_prefix(self.flow.entity), [key])
+                return read_published(row).exists
+        return False
 
     def weigh(self, events: list[Event]) -> str:
         """Why the deletions among the events must not pass, or "".  Raises Unavailable."""

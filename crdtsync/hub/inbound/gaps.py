@@ -145,7 +145,8 @@ class Gaps:
         with self._weighing:
             for brake in self._brakes:
                 flow = brake.flow
-                if not (brake.is_counting or flow.resource in with_deletions or (with_deletions and not flow.resource)):
+                may_delete = flow.where or flow.resource in with_deletions or (with_deletions and not flow.resource)
+                if not (brake.is_counting or may_delete):
                     continue
                 if reason := brake.weigh(events):
                     self._hold(flow.resource, "lost" if brake.is_guessing else "held", reason)
