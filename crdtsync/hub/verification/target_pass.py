@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.gate.claims import Claims
+from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
@@ -53,8 +54,19 @@ class TargetPass(Pass):
                 own.append(each)
         self.tally.foreign += len(strangers)
         if strangers and self._flow.name in self._job.source.surveyed:
+            self._report_forgotten(strangers)
             self._claims.note_foreign(strangers)
         return own
+
+    def _report_forgotten(self, keys: list[str]) -> None:
+        """A restored hub may have written these rows, and their source may have deleted them since."""
+        store, gap = self._job.pipeline.state, self._job.gap
+        if gap and gap.state_time and not flow_conflicts.open_conflicts_of(store, self._flow.name, "gap"):
+            reason = (
+                f"The hub was restored, and {self._flow.system} has got rows since that no source has, such as "
+                f"{', '.join(keys[:5])}. Delete them there, unless they are its own."
+            )
+            flow_conflicts.open_conflict(store, self._flow, "gap", reason, keep="Leave the remaining rows alone.")
 
     def _review_agreeing(self, keys: list[str], mismatches: list[Mismatch]) -> None:
         """Have the gate look again at the rows that it has not overwritten, and that somebody has corrected since."""

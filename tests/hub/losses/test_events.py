@@ -2,6 +2,8 @@
 
 import pytest
 
+from crdtsync.devtools.hub_sim.systems import Database
+from crdtsync.hub.operations.check import check
 from tests.hub.losses.site import execute, flow, rows
 
 
@@ -73,3 +75,33 @@ def test_a_system_that_has_got_the_deletion_keeps_its_defaults_for_the_new_recor
         broker.send(id="1", **message)
         site.wait(2)
     assert (rows(copy), site.letters()) == ([("1", "Mat", 0)], [])
+
+
+@pytest.mark.parametrize(("side", "left"), [("erp", 0), ("hub", 6)])
+def test_the_brake_holds_a_burst_of_rows_that_leave_the_filter(site, side, left):
+    erp, copy = site.database("erp"), site.database("copy")
+    for id in range(12):
+        execute(erp, f"INSERT INTO items VALUES ('{id}', 'Lamp', {id % 2})")
+    site.start(flow("erp", "in", 'where = "price > `0`"\nexplicit_deletes_max = 3') + flow("copy", "out"))
+    execute(erp, "UPDATE items SET name = 'Light'")  # of rows that were outside before, too
+    site.until(lambda: [name for _, name, _ in rows(copy)] == ["Light"] * 6 and not site.status(), 2)
+    execute(erp, "UPDATE items SET price = 0")
+    assert "no longer selects: 6." in site.question()["reason"]
+    assert len(rows(copy)) == 6
+    site.answer(side)
+    site.wait(5)
+    assert (len(rows(copy)), site.conflicts()) == (left, [])
+
+
+@pytest.mark.parametrize(
+    ("settings", "placement", "warning"),
+    [
+        ('[hub.retention]\ndead_letters = "7d"', "", "A dead letter that expires"),
+        ("", 'nodes = ["a", "b"]\nquorum = false', "both sides of a partition write to erp"),
+    ],
+)
+def test_the_check_warns_of_a_setting_that_can_lose_or_double_data(tmp_path, settings, placement, warning):
+    file = tmp_path / "hub.toml"
+    file.write_text(f'{settings}\n[entities.items]\n[systems.erp]\ntype = "{Database.TYPE}"\n{placement}{flow("erp")}')
+    (found,) = [each["message"] for each in check(file, connect=False) if each["level"] != "ok"]
+    assert warning in found

@@ -126,3 +126,19 @@ def test_an_update_of_a_row_that_has_taken_a_lost_records_key_overwrites_nothing
     execute(erp, "UPDATE items SET price = 6 WHERE id = '2'")
     site.wait(3)
     assert (rows(branch), len(site.letters())) == ([LAMP, DESK], 2)
+
+
+def test_a_restored_hub_names_the_rows_of_a_target_whose_records_it_has_forgotten(site):
+    erp, copy = site.database("erp"), site.database("copy")
+    execute(erp, f"INSERT INTO items VALUES {LAMP}")
+    execute(copy, "INSERT INTO items VALUES ('own', 'Mat', 5)")
+    flows = flow("erp", "in") + flow("copy", "out")
+    site.start(flows)
+    backup = site.cluster.backup("a")
+    execute(erp, f"INSERT INTO items VALUES {DESK}")
+    site.wait(35)
+    site.kill("a")
+    execute(erp, "DELETE FROM items WHERE id = '2'")
+    site.cluster.restore("a", backup)
+    site.start(flows)
+    assert "that no source has, such as 2. Delete them" in site.question()["reason"]
