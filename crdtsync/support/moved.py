@@ -44,7 +44,7 @@ MOVED = {
     "hub.mapping.elements": "hub.commerce.orders.elements",
     "hub.mapping.people": "hub.commerce.customers.people",
     "hub.mapping.shop_ids": "hub.commerce.orders.shop_ids",
-    "hub.merge.shipment_lines": "hub.commerce.actions.follower",
+    "hub.merge.shipment_lines": "hub.commerce.follower",
     "hub.outbound.actions.lines": "hub.commerce.actions.lines",
     "hub.outbound.actions.planner": "hub.commerce.actions.planner",
     "hub.outbound.actions.starts": "hub.commerce.actions.starts",

@@ -8,6 +8,7 @@ the core, since services and tills post to it without any shop.
 |--------------|----------------------------------------------------------------------------------------------|
 | `shops`      | what a file's flows mean in a shop's order cycle, and their defaults                         |
 | `flows`      | chooses each flow's traits, mapper and reader                                                |
+| `follower`   | sees each commit's changes of shipments and order lines                                      |
 | `orders/`    | reads one state of a document as several records: the order, its lines and its buyer         |
 | `customers/` | recognises one person across shops and databases                                             |
 | `stock/`     | posts a document's lines as movements, and keeps an account of each level that a shop has    |

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from crdtsync.hub.commerce import flows, shops
-from crdtsync.hub.commerce.actions.follower import ActionRecords
 from crdtsync.hub.commerce.customers.pairing import customer_tables
+from crdtsync.hub.commerce.follower import Follower
 from crdtsync.hub.commerce.orders import checks, readers
 from crdtsync.hub.commerce.orders.stage import Documents
 from crdtsync.hub.commerce.stock.accounts import follow_rename
@@ -20,7 +20,7 @@ COMMERCE = Extension(
     mapper=flows.mapper_for,
     reader=flows.reader_for,
     page_reader=Documents,
-    record_follower=ActionRecords,
+    record_follower=Follower,
     follow_rename=follow_rename,
     posted_at=Posted.time_of,
     level_planner=LevelWrites,
