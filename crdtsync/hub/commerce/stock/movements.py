@@ -107,7 +107,7 @@ class MovementReader:
 
     def _post(self, work: Work, row_key: str, document: Document, posted: Posted | None, arrival: Arrival) -> list[str]:
         """Returns the names of the records whose lines have changed."""
-        if posted is not None and arrival.version == posted.version:
+        if posted is not None and arrival.version == posted.version and _may_keep_date(document, posted, arrival.time):
             # An edit that has kept the document's version has kept its time too, though it may follow a count.
             arrival = replace(arrival, time=max(arrival.time, arrival.origin.received))
         lines = self._lines_of(work, posted)
@@ -262,7 +262,8 @@ class MovementReader:
         if amount == line.amount:
             return []
         record = work.record(self._flow.entity, line.key)
-        if line.was_posted and line.time <= counted_at(work, record, self._ledgers_of(line.location)) < when:
+        counted = counted_at(work, record, self._ledgers_of(line.location))
+        if line.was_posted and line.time <= counted and (counted < when or counted // 1 == when):  # or in its second
             return [_Revision(record, _next_revision(line, amount, when), amount - line.amount)]
         if self._may_be_folded(work, record, line.location, line.time):
             raise Invalid(
@@ -299,6 +300,13 @@ class MovementReader:
         """Until a record's next merge, its first location may lack the ledger from before there were any."""
         ledger = self._locations.ledger(location)
         return {ledger, self._spec.field} if location in ("", self._locations.first) else {ledger}
+
+
+def _may_keep_date(document: Document, posted: Posted, date: Time) -> bool:
+    """False for a payment, a cancellation and a return.  Each gives an order a new date, if in the same second."""
+    before, after = ([line.amount for line in lines] for lines in (posted.lines, document.lines))
+    returned = sum(each.units for line in document.lines for each in line.returns if each.time >= date)
+    return any(before) and any(after) and not (returned and returned == sum(after) - sum(before))
 
 
 def _next_revision(line: PostedLine, amount: int, when: float) -> PostedLine:
