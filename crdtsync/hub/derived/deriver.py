@@ -125,11 +125,8 @@ class Deriver:
 
     def _report(self) -> bool:
         """Bring the status up to date.  Returns whether to stop."""
-        entity, seconds, warnings = (
-            self._entity,
-            self._pipeline.clock.monotonic() - self._current_at,
-            list(self._doubts),
-        )
+        entity, warnings = self._entity, list(self._doubts)
+        seconds = self._pipeline.clock.monotonic() - self._current_at
         cause = "" if self._is_whole else " It waits for the end of a transaction in a source."
         if self._awaited:
             warnings.append(f"{entity} is not kept current, since it waits for {self._awaited}")

@@ -51,9 +51,8 @@ class _Holds:
                 if self._worker.stopping:
                     return None
                 self._granted[id] = self._worker.clock.monotonic(), stack.pop_all()
-        return self._worker.clock.time() - self._cuts.resumed_at.get(
-            self._system, 0.0
-        )  # an age, since the nodes' clocks differ
+        resumed_at = self._cuts.resumed_at.get(self._system, 0.0)
+        return self._worker.clock.time() - resumed_at  # an age, since the nodes' clocks differ
 
     def _end(self, id: str) -> bool:
         with self._lock:

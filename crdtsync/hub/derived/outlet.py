@@ -108,8 +108,7 @@ class Outlet:
         if asked.entity not in self._pipeline.config.entities:
             raise Unavailable("Its node has another hub file.")
         for flow in _readers(self._pipeline, asked.entity):
-            awaited, is_done = _stream(
-                self._pipeline, flow, self._pipeline.clock.time() - asked.ages.get(flow.system, math.inf)
-            )
+            resumed_at = self._pipeline.clock.time() - asked.ages.get(flow.system, math.inf)
+            awaited, is_done = _stream(self._pipeline, flow, resumed_at)
             if not is_done():
                 raise Unavailable(f"It waits for {awaited}.")

@@ -40,9 +40,8 @@ class Verification:
     def advance(self, derivation: Derivation) -> bool:
         """Take a step if one is due.  Returns whether the next may follow at once."""
         request = self._store.rows.get(state.VERIFY_REQUESTS + self._name)
-        is_due = (
-            self._steps is None and self._store.clock.time() >= (self._report.finished or self._report.since) + EVERY
-        )
+        due_at = (self._report.finished or self._report.since) + EVERY
+        is_due = self._steps is None and self._store.clock.time() >= due_at
         if is_due or request not in (None, self._request):
             self._request, self._steps = request, self._pass(derivation)
         if self._steps is None:

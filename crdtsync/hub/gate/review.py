@@ -64,21 +64,17 @@ class Review:
         if withheld_at == self._reviewed:
             return now >= self._again_at
         self._waiting_since = self._waiting_since or now
-        is_quiet = self._pipeline.clock.time() > withheld_at + QUIET_SECONDS and not queues.depth(
-            self._store, queues.MERGE
-        )
-        return (is_quiet and not self._has_requests()) or now > self._waiting_since + QUIET_WAIT_MAX
+        is_quiet = self._store.clock.time() > withheld_at + QUIET_SECONDS
+        is_complete = is_quiet and not queues.depth(self._store, queues.MERGE) and not self._has_requests()
+        return is_complete or now > self._waiting_since + QUIET_WAIT_MAX
 
     def _has_requests(self) -> bool:
         return queues.depth(self._store, queues.outbox(self._flow.name)) > 0
 
     def run(self, connector: Callable[[], Connector]) -> None:
         """Raises Unavailable."""
-        began, withheld_at, is_delivered = (
-            self._pipeline.clock.monotonic(),
-            self._claims.withheld_at,
-            not self._has_requests(),
-        )
+        began, withheld_at = self._pipeline.clock.monotonic(), self._claims.withheld_at
+        is_delivered = not self._has_requests()
         groups: dict[tuple[str, Cause, bool], Held] = defaultdict(dict)
         allowed = []
         for key, claim in self._claims.items():
@@ -160,9 +156,8 @@ class Review:
         """A system that cannot be counted is taken to be large."""
         try:
             if connector.can("count"):
-                return connector.count(self._flow, at_most) // (
-                    self._route.share.partitions if self._route.share else 1
-                )
+                partitions = self._route.share.partitions if self._route.share else 1
+                return connector.count(self._flow, at_most) // partitions
             if not (self._flow.verify and connector.lists_records(self._flow)):
                 return at_most
             counted = 0

@@ -139,14 +139,11 @@ class Attempt:
         """A one-way flow may have written later values of the record, which nobody loses."""
         if found is None:
             return self._skip(row.key, f"its row in {self._page.system} has been deleted since")
-        names, at = list(row.written), self._job.page.time
+        names, at, now = list(row.written), self._job.page.time, self._store.clock.time()
         later = None if step.route is None or step.route.two_way else wanted_data(step.route, record)
         if all(found.data.get(name) == row.data.get(name) for name in names):
             step.content = None
-        elif not (
-            has_values(found.data, row.written, at, self._store.clock.time())
-            or (later and has_values(found.data, later, at, self._store.clock.time()))
-        ):
+        elif not (has_values(found.data, row.written, at, now) or (later and has_values(found.data, later, at, now))):
             return self._skip(row.key, CHANGED_SINCE.format(system=self._page.system))
         elif self._connector.can("part_of"):
             step.content = self._connector.part_of(row.content, names, if_blank=False)

@@ -79,10 +79,8 @@ class Restorer:
         connector = self.worker.connector
         if connector.can("catalogue") and connector.catalogue().table(page.resource) is None:
             return self._give_up(job, page.entity, keys, f"{self._system} has no table {page.resource} any more")
-        is_patient = (
-            self._pipeline.clock.monotonic()
-            < self._waiting_since.setdefault(job, self._pipeline.clock.monotonic()) + PATIENCE_SECONDS
-        )
+        now = self._pipeline.clock.monotonic()
+        is_patient = now < self._waiting_since.setdefault(job, now) + PATIENCE_SECONDS
         attempt = Attempt(self._pipeline, connector, flow, job, page, is_patient=is_patient)
         try:
             attempt.run(keys)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import logging
 from collections.abc import Iterator
 from contextlib import closing, nullcontext
@@ -17,6 +16,7 @@ from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.logs import queues
+from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import requests
@@ -222,11 +222,10 @@ def _remerge(pipeline: Pipeline) -> Iterator[bool]:
     """Merge all records of the entities whose rules have changed.  Yields True after each slice."""
     rows = pipeline.state.rows
     for entity in pipeline.mergers:
-        prefix, rules = state.merged_prefix(entity), _rules(pipeline, entity)
+        rules = _rules(pipeline, entity)
         if rows.get(state.POLICIES + entity) == rules:
             continue
-        keys = (key.removeprefix(prefix) for key in pipeline.state.bucket.keys(prefix))
-        while some := list(itertools.islice(keys, REMERGE_SLICE)):
+        for some in chunks(record_keys(pipeline.state, entity), REMERGE_SLICE):
             _merge(pipeline, entity, dict.fromkeys(some, 0), all_fields=True)
             yield True
         rows.put(state.POLICIES + entity, rules)

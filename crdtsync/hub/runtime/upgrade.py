@@ -64,10 +64,8 @@ class OtherHubs:
     def _may_run_old_hub(self, name: str, beat: dict[str, Any], now: float) -> bool:
         if beat.get("format", 1) >= state.FORMAT:
             return False
-        return bool(
-            self._store.clock.time() - beat["time"] < RETIRED_AFTER
-            or now - self._in_reach_since[name] < STARTING_SECONDS
-        )
+        is_recent: bool = self._store.clock.time() - beat["time"] < RETIRED_AFTER
+        return is_recent or now - self._in_reach_since[name] < STARTING_SECONDS
 
 
 def raise_format(pipeline: Pipeline) -> None:

@@ -91,9 +91,8 @@ class Pieces:
 
     def write(self, reference: Reference, packed: bytes, record: str = "") -> None:
         """It writes pieces that are there already too, because another node may be removing them."""
-        self._rows.put(
-            state.HEADS + reference.id, Head(reference.size, self.clock.time(), self._node, state.digest(record))
-        )
+        head = Head(reference.size, self.clock.time(), self._node, state.digest(record))
+        self._rows.put(state.HEADS + reference.id, head)
         for number, key in enumerate(reference.piece_keys()):
             self._rows.bucket.lwwregister(key).set(packed[number * PIECE_BYTES : (number + 1) * PIECE_BYTES])
 

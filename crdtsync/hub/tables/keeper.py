@@ -68,9 +68,8 @@ class TableKeeper:
                 self._look(worker.connector.catalogue())
                 self.has_begun = True
                 worker.succeeded()
-                yield (
-                    min(max(LOOK_SECONDS, REST_FACTOR * (self._pipeline.clock.monotonic() - started)), LOOK_SECONDS_MAX)
-                )
+                rest = REST_FACTOR * (self._pipeline.clock.monotonic() - started)
+                yield min(max(LOOK_SECONDS, rest), LOOK_SECONDS_MAX)
         finally:
             while self._model_systems:
                 self._model_systems.popitem()[1].close()

@@ -89,9 +89,8 @@ class Escalator:
         entity, url = self._pipeline.config.entities.get(row["entity"]), level.spec.url
         personal = entity is not None and row["field"] in entity.fields and entity.fields[row["field"]].pii
         conflict = shown_conflict(row, personal=personal) | {"level": level.number}
-        body = jsontext.dumps(
-            {"type": f"conflict.{kind}", "timestamp": instant(self._pipeline.clock.time()), "data": conflict}
-        )
+        timestamp = instant(self._pipeline.clock.time())
+        body = jsontext.dumps({"type": f"conflict.{kind}", "timestamp": timestamp, "data": conflict})
         id = f"{row['id']}-{kind}-{level.number}"
         headers = sign(level.spec.secret, id, body) if level.spec.secret else {"webhook-id": id}
         try:
@@ -107,6 +106,5 @@ class Escalator:
             log.warning("Escalation: %s", message)
         level.error, level.failures = message, level.failures + 1
         level.refused[id] += 1
-        level.retry_at = self._pipeline.clock.monotonic() + max(
-            backoff(DEFAULTS, level.failures, self._pipeline.clock.random), getattr(error, "retry_after", 0)
-        )
+        pause = backoff(DEFAULTS, level.failures, self._pipeline.clock.random)
+        level.retry_at = self._pipeline.clock.monotonic() + max(pause, getattr(error, "retry_after", 0))

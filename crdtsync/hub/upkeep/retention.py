@@ -101,9 +101,8 @@ class Retainer:
         logs.delete_all(key for key in keys if metrics.minute_of(key.removeprefix(state.METRICS)) < cutoff)
 
     def _conflicts(self, worker: Worker) -> Steps[None]:
-        yield from self._expire(
-            worker, state.CLOSED_CONFLICTS, itemgetter("closed"), self._pipeline.clock.time() - self._keep.conflicts
-        )
+        closed_before = self._pipeline.clock.time() - self._keep.conflicts
+        yield from self._expire(worker, state.CLOSED_CONFLICTS, itemgetter("closed"), closed_before)
 
     def _dead_letters(self, worker: Worker) -> Steps[None]:
         cutoff = self._pipeline.clock.time() - self._keep.dead_letters

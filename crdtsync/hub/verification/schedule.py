@@ -67,10 +67,8 @@ class Schedule:
         """Confirmations are few, or a repair that fails would never let the flow rest."""
         self._confirmations = 0 if had_gap or self.purpose is Purpose.REGULAR else self._confirmations + 1
         if to_confirm and self._confirmations < (1 if self.every else CONFIRMATIONS_MAX):
-            self.purpose, self.due = (
-                Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM,
-                self._clock.time(),
-            )
+            self.purpose = Purpose.CONFIRM_AT_FULL_SPEED if was_urgent else Purpose.CONFIRM
+            self.due = self._clock.time()
         else:
             self.purpose, self.due = Purpose.REGULAR, self._regular_turn(self._clock.time())
         self._failures = 0

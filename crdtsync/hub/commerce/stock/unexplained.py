@@ -169,11 +169,9 @@ class Judge:
         if amount < 0:
             taken = allocate(-amount, {each: level_of(work, record, each) for each in ledgers})
             amounts = {each: -units for each, units in taken.items()}
-        record.cause.system, record.cause.time, record.cause.correlation = (
-            system,
-            self._pipeline.clock.time(),
-            row["correlation"],
-        )
+        record.cause.system = system
+        record.cause.time = self._pipeline.clock.time()
+        record.cause.correlation = row["correlation"]
         record.touch(())
         at = max(at, counted_at(work, record, ledgers) + AFTER_COUNT)
         for ledger, part in amounts.items():

@@ -96,10 +96,8 @@ class Server:
         options: dict[str, Any] = {"telemetry_disabled": True, "notifications_min_severity": "OFF"}
         if settings.ca_file:  # the driver takes an authority only with a URL that says nothing of TLS
             authority = neo4j.TrustCustomCAs(str(self._folder / settings.ca_file))
-            url, options = (
-                url.replace("+s://", "://", 1),
-                options | {"encrypted": True, "trusted_certificates": authority},
-            )
+            url = url.replace("+s://", "://", 1)
+            options = options | {"encrypted": True, "trusted_certificates": authority}
         auth = (settings.user, settings.password) if settings.password else None
         return neo4j.AsyncGraphDatabase.driver(url, auth=auth, **options)
 

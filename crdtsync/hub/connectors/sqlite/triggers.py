@@ -27,11 +27,9 @@ class Triggers:
         self.layout, self.keys = layout, keys
         self.width = len(layout.columns) + len(keys)  # the most values that one of them records
         self.description = self._describe(layout.columns)
-        self._prefix, self._changes, self._table = (
-            f"{change_table}:{layout.name}:",
-            quote(change_table),
-            quote(layout.name),
-        )
+        self._prefix = f"{change_table}:{layout.name}:"
+        self._changes = quote(change_table)
+        self._table = quote(layout.name)
         self._other_indexes = [index for index in layout.unique if any(index.get(key) != "BINARY" for key in keys)]
         self._first_note = -(zlib.crc32(layout.name.encode()) + 1) * NOTES_MAX
         self._is_note = f"seq BETWEEN {self._first_note} AND {self._first_note + NOTES_MAX - 1}"
