@@ -88,12 +88,10 @@ def convert(pipeline: Pipeline, worker: Worker) -> Steps[None]:
         # A flow that reads the records' rows would deliver those that are converted.
         read = pipeline.entities_with_row_readers() if unconverted else set()
         ready = [name for name in unconverted if pipeline.layouts[name].settles and name not in read]
-        for entity in ready:
+        for entity in itertools.takewhile(lambda _: not worker.stopping, ready):
             started = pipeline.clock.monotonic()
             _convert_slice(pipeline, entity)
             yield REST_FACTOR * (pipeline.clock.monotonic() - started)
-            if worker.stopping:
-                return
         worker.succeeded()
         yield 0 if ready else max(5 * WAKE, refresh_seconds(pipeline.config))
 
