@@ -99,8 +99,8 @@ class SQLite(SqlConnector):
             return f"{self._database.path.stat().st_ino}:{self._stamps.epoch(db, flow.resource, expected)}"
 
     def stream(self, position: Any) -> Iterator[Page]:
-        follower = Follower(self._database, self.system.name, self._inbound, self.settings.check_interval)
-        for page in follower.pages(position, Acknowledgements(self.replicated_until)):
+        follower = Follower(self._database, self.system.name, self._inbound, self.settings.check_interval, self.clock)
+        for page in follower.pages(position, Acknowledgements(self.replicated_until, self.clock)):
             if page.position is not None and self.may_roll_back():
                 page.position = Position.of(page.position).seq
             yield page

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
@@ -13,15 +12,16 @@ from crdtsync.hub.connectors.sqlite.change_table import GAP, NO_GAP, ROW_OPS, Ch
 from crdtsync.hub.connectors.sqlite.database import Busy, Database, Row
 from crdtsync.hub.connectors.sqlite.installation import Installation
 from crdtsync.hub.spec import Flow
+from crdtsync.support.clock import Clock
 
 PRUNE_SECONDS = 1.0
 READ_SECONDS_MAX = 5.0  # between two reads of a file that looks unchanged
 
 
 class Follower:
-    def __init__(self, database: Database, system: str, flows: Sequence[Flow], check_interval: float) -> None:
-        self._database, self._system, self._flows = database, system, flows
-        self._interval = min(max(check_interval, 0.001), IDLE_SECONDS)
+    def __init__(self, database: Database, system: str, flows: Sequence[Flow], interval: float, clock: Clock) -> None:
+        self._database, self._system, self._flows, self._clock = database, system, flows, clock
+        self._interval = min(max(interval, 0.001), IDLE_SECONDS)
         self._position = self._pruned = Position(0)
         self._pruned_at = 0.0
         self._schema = 0  # the version of the catalogue for which the triggers are right
@@ -83,21 +83,22 @@ class Follower:
 
     def _next_page(self) -> Page:
         """The next changes, or an empty page after IDLE_SECONDS."""
-        deadline = time.monotonic() + IDLE_SECONDS
-        while True:
-            if self._may_have_changed():
-                page = self._read()
-                if page is None:
-                    return self._start_again()
-                if page.position is not None:
-                    return page
-            if time.monotonic() >= deadline:
-                return Page(backlog=Backlog(0))
-            time.sleep(self._interval)
+        for _ in range(round(IDLE_SECONDS / self._interval)):
+            if (page := self._look()) is not None:
+                return page
+            self._clock.sleep(self._interval)
+        return self._look() or Page(backlog=Backlog(0))
+
+    def _look(self) -> Page | None:
+        if not self._may_have_changed():
+            return None
+        if (page := self._read()) is None:
+            return self._start_again()
+        return None if page.position is None else page
 
     def _may_have_changed(self) -> bool:
         """A commit becomes visible some time after its last write, so reads go on at growing intervals."""
-        now, state = time.monotonic(), self._database.file_state()
+        now, state = self._clock.monotonic(), self._database.file_state()
         if state != self._file_state:
             self._file_state, self._changed_at = state, now
         pause = min(self._read_at - self._changed_at, READ_SECONDS_MAX)
@@ -105,7 +106,7 @@ class Follower:
 
     def _read(self) -> Page | None:
         """None if the catalogue or the history has changed."""
-        self._read_at, start = time.monotonic(), self._position
+        self._read_at, start = self._clock.monotonic(), self._position
         with self._database.reading() as db:
             changes = ChangeTable(db, self._system)
             if db.one("PRAGMA schema_version") != self._schema or changes.relation_to(start) != "continues":
@@ -141,13 +142,13 @@ class Follower:
             return Backlog(0)
         # A gap has the time at which it was noticed, but stands for earlier changes.
         at = changes.time_after(position.seq) if position.seq >= self._last_gap else None
-        return Backlog(size, seconds=None if at is None else max(time.time() - at, 0))
+        return Backlog(size, seconds=None if at is None else max(self._clock.time() - at, 0))
 
     def _prune(self, acknowledgements: Acknowledgements[Position]) -> None:
         """Delete the changes that the hub and its standbys have, unless that means waiting for another writer."""
-        if self._pruned == self._position or time.monotonic() < self._pruned_at + PRUNE_SECONDS:
+        if self._pruned == self._position or self._clock.monotonic() < self._pruned_at + PRUNE_SECONDS:
             return
-        self._pruned_at = time.monotonic()
+        self._pruned_at = self._clock.monotonic()
         if (position := acknowledgements.due(self._position)) is None:
             return
         with suppress(Busy):
