@@ -26,6 +26,7 @@ from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.store import compiled
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, packed, system
+from tests.lengths import cases
 
 ORIGIN = Origin("stream", 2000.0)
 STORABLE = st.one_of(
@@ -76,7 +77,7 @@ def hub_file(name, direction="in", other=""):
 
 
 @pytest.mark.parametrize("name", FLOWS)
-@settings(max_examples=150)
+@settings(max_examples=cases(150))
 @given(events=st.lists(EVENTS, max_size=6))
 def test_reading_and_mapping(name, events):
     def readings():
@@ -104,7 +105,7 @@ USUAL = st.builds(
 
 
 @pytest.mark.parametrize("name", FLOWS)
-@settings(max_examples=50)
+@settings(max_examples=cases(50))
 @given(first=st.lists(USUAL, min_size=1, max_size=8), odd=EVENTS, last=st.lists(USUAL, max_size=2), packs=st.booleans())
 def test_the_express_shortcut(name, first, odd, last, packs):
     def effects(express):
@@ -126,7 +127,7 @@ def test_the_express_shortcut(name, first, odd, last, packs):
 @pytest.mark.parametrize(
     ("name", "direction"), [("all columns", "out"), ("all columns", "both"), ("renamed", "both")], ids=str
 )
-@settings(max_examples=30)
+@settings(max_examples=cases(30))
 @given(rows=st.lists(st.fixed_dictionaries({"x": STORABLE, "y": STORABLE}), min_size=1, max_size=3))
 def test_writes(name, direction, rows):
     with crdtsync.open(None) as node:

@@ -22,6 +22,7 @@ from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.store import compiled
 from tests.hub.helpers import flow, packed, system
+from tests.lengths import cases
 
 needs_compiled = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 
@@ -110,7 +111,7 @@ VALUES = st.one_of(
 
 
 @needs_compiled
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=cases(50), deadline=None)
 @given(st.lists(st.dictionaries(st.sampled_from(["x", 'q"', "é"]), VALUES, min_size=1), min_size=1, max_size=3))
 def test_packed_writes_give_redis_the_same_commands(records):
     cache = pytest.importorskip("crdtsync.hub.connectors.redis.cache")

@@ -12,6 +12,7 @@ from crdtsync.hub.merge import merger, service_edits
 from crdtsync.hub.outbound import items
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
+from tests.lengths import cases
 
 SEEDS = 200
 NEW_IN_A_SHOP = {"new", "turns", "coarse", "compares", "log", "kills", "lossy"}
@@ -32,14 +33,14 @@ def schedules(monkeypatch):
 )
 def test_every_schedule_ends_as_the_policies_say(schedules, first):
     met = set()
-    for schedule in schedules(range(first, first + SEEDS)):
+    for schedule in schedules(range(first, first + cases(SEEDS))):
         schedule.run()
         met |= schedule.hazards
     assert met == set(HAZARDS)
 
 
 def test_a_new_record_keeps_its_edits_through_kills(schedules):
-    for schedule in schedules([*range(SEEDS), *CROWDED_SECONDS], NEW_IN_A_SHOP):
+    for schedule in schedules([*range(cases(SEEDS)), *CROWDED_SECONDS], NEW_IN_A_SHOP):
         schedule.run()
 
 

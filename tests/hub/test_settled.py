@@ -37,6 +37,7 @@ from crdtsync.node import consumers
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, next_due, packed, system
 from tests.hub.schedules import Clock
+from tests.lengths import cases
 
 KEYS = "JK"
 VALUES = [None, 1, 2, 3, Decimal("4.50"), "five", {"n": 6}]
@@ -231,7 +232,7 @@ def shortcuts(monkeypatch):
 @pytest.mark.parametrize("name", FILES)
 @pytest.mark.parametrize("first", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(SEEDS, 300, SEEDS))])
 def test_both_forms_agree(play, shortcuts, name, first):
-    for seed in range(first, first + SEEDS):
+    for seed in range(first, first + cases(SEEDS)):
         expected = list(play(seed, name, 1))
         for step, (found, wanted) in enumerate(zip(play(seed, name, 2), expected, strict=True)):
             assert found == wanted, f"seed {seed}, step {step}"

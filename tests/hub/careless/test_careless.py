@@ -20,7 +20,8 @@ def seeds():
     """(seed, whether it makes its mistakes)."""
     if not (chosen := os.environ.get("CARELESS_SEEDS")):
         others = [pytest.param(seed, True, marks=pytest.mark.long) for seed in range(100) if not QUICK.get(seed)]
-        return [*QUICK.items(), *others]
+        first, *rest = QUICK.items()  # each takes about a minute
+        return [first, *(pytest.param(*each, marks=pytest.mark.long) for each in rest), *others]
     ranges = [part.split("-") for part in chosen.split(",")]
     return [(seed, True) for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
 
