@@ -1,8 +1,17 @@
+from contextlib import ExitStack
+
 import pytest
 
 import crdtsync
 import crdtsync.hub
+from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from crdtsync.devtools.hub_sim.virtual import VirtualClock
 from tests.hub import fakes
+from tests.hub.clock import clock
+
+# Only here: each further import of a fixture would be another fixture to pytest, with a server of its own.
+from tests.hub.servers.mysql import mariadb_server, mariadb_url, mysql_server, mysql_url  # noqa: F401
+from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 
 @pytest.fixture
@@ -12,23 +21,62 @@ def systems():
     return fakes.SYSTEMS["now"]
 
 
+class Cluster(SimulatedCluster):
+    def __iter__(self):
+        return map(self.node, self.names)
+
+
 @pytest.fixture
-def hub(tmp_path):
+def virtual_cluster():
+    """`virtual_cluster(size)` starts nodes on the virtual clock, over which it iterates.  Ask for it before `hub`."""
+    with clock.made_virtual(), ExitStack() as cleanup:
+
+        def start(size):
+            names = [f"node{number}" for number in range(size)]
+            return cleanup.enter_context(Cluster(clock.virtual, names, skews=dict.fromkeys(names, clock.skew)))
+
+        yield start
+
+
+@pytest.fixture
+def hub(tmp_path, request):
     """`hub(text)` starts a hub from the text of a hub file in `tmp_path`, on one node that lasts for the test.
 
-    Stop it and call again to restart.  `node=` takes another node.
+    Stop it and call again, with a text or its `config`, to restart.  `node=` takes another node.
+
+    The test's first hub decides the clock.  It is virtual, and the node is in memory, unless the file needs threads or
+    the test has the marker `threads`.  Wait only with `helpers.until` and `clock.sleep`, and read only `clock.time`.
     """
     running, own = [], []
 
-    def start(text, *, node=None, environment=None):
+    def own_node(config):
+        if running or needs_threads(config) or request.node.get_closest_marker("threads"):
+            return cleanup.enter_context(crdtsync.open(tmp_path / "hub-node"))
+        cleanup.enter_context(clock.made_virtual())
+        return cleanup.enter_context(clock.open_node())
+
+    def start(file, *, node=None, environment=None):
+        config = crdtsync.hub.parse(file, tmp_path / "hub.toml", environment) if isinstance(file, str) else file
         if node is None:
-            own[:] = own or [crdtsync.open(tmp_path / "hub-node")]
+            own[:] = own or [own_node(config)]
             node = own[0]
-        running.append(crdtsync.hub.run(node, crdtsync.hub.parse(text, tmp_path / "hub.toml", environment)))
+        is_virtual = isinstance(node.time_source, VirtualClock)
+        if clock.virtual is not None and (needs_threads(config) or not is_virtual):
+            pytest.fail("This hub needs threads, but an earlier one is on the virtual clock. Mark the test `threads`.")
+        running.append(crdtsync.hub.run(node, config, scheduler=clock.virtual))
         return running[-1]
 
-    yield start
-    for each in running:
-        each.stop()
-    for node in own:
-        node.close()
+    with ExitStack() as cleanup:
+        yield start
+        for each in running:
+            each.stop()
+
+
+def needs_threads(config):
+    """Listeners, leases, partitions and the clients of servers run on the machine's clock."""
+    return (
+        config.hub.listen
+        or config.hub.coordination != "majority"
+        or any(entity.is_partitioned for entity in config.entities.values())
+        or not all(each.type == "sqlite" or each.type.startswith("tests.") for each in config.systems.values())
+    )

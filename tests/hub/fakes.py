@@ -2,10 +2,10 @@
 
 import dataclasses
 import threading
-import time
 
 from crdtsync.hub.connector import Connector, Event, Page, Receipt, Result, Unavailable
 from crdtsync.hub.kit import jsontext
+from tests.hub.clock import clock
 
 SYSTEMS = {}
 
@@ -32,7 +32,7 @@ class Memory:
     def emit(self, event):
         with self.lock:
             event.version = len(self.log) + 1 if event.version is None else event.version
-            event.time = event.time or time.time()
+            event.time = event.time or clock.time()
             self.log.append(event)
             return event
 
@@ -65,7 +65,7 @@ class Log(Connector):
             events = self.memory.log[position:]
             position += len(events)
             yield Page(events, position)
-            time.sleep(0 if events else 0.005)
+            self.clock.sleep(0 if events else 0.005)
 
     def scan(self, flow, position):
         memory = self.memory

@@ -1,18 +1,18 @@
 """Builds hub files for the systems in `fakes`, and reads the hub's state."""
 
 import dataclasses
-import time
 
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.runtime import merging
 from crdtsync.hub.store import codec, state
-from tests.system.integration import waiting
+from tests.hub.clock import clock
 
 
-def until(condition):
-    waiting.until(condition, 20)
+def until(condition, seconds=20):
+    """Let the hub work until the condition holds."""
+    clock.until(condition, seconds)
 
 
 def system(name, kind="Log", extra=""):
@@ -42,10 +42,10 @@ def settle(running, systems):
     rows, quiet = running.pipeline.state.rows, 0
     readers = {each.system for each in running.config.flows if each.inbound}
     consumers = {merging.consumer_names(entity)[0] for entity in running.config.entities}
-    deadline = time.monotonic() + 20
+    deadline = clock.monotonic() + 20
     while quiet < 3:
-        assert time.monotonic() < deadline, "the hub does not come to rest"
-        time.sleep(0.02)
+        assert clock.monotonic() < deadline, "the hub does not come to rest"
+        clock.sleep(0.02)
         unread = any(rows.get(f"{state.POSITIONS}{name}/stream") != len(systems[name].log) for name in readers)
         idle = {info.name for info in running.node.consumers() if info.state == "streaming" and not info.lag}
         delivered = all(has_delivered(running, route, idle) for route in running.pipeline.routes.values())

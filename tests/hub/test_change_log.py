@@ -2,7 +2,6 @@
 
 import base64
 import os
-import time
 from collections import Counter
 from contextlib import closing
 from decimal import Decimal
@@ -27,6 +26,7 @@ from crdtsync.hub.tasks.steps import Signal
 from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
 from crdtsync.service.server import serve
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, next_due, ready, rows, settle, system, until
 
 EMAIL = "ada@example.org"
@@ -58,7 +58,7 @@ def row_of(pipeline, key):
 
 @pytest.mark.parametrize(("kind", "settles"), [("Log", True), ("Shop", False)])
 def test_a_change_has_its_values_system_time_transaction_and_correlation(hub, systems, kind, settles):
-    running, now = ready(hub(hub_file(kind=kind, direction="both"))), int(time.time()) - 10
+    running, now = ready(hub(hub_file(kind=kind, direction="both"))), int(clock.time()) - 10
     states = [{"x": 1, "y": None}, {"x": 2, "y": None}, {"x": 2, "y": "set", "z": [1]}, {"x": 2, "y": "set", "z": [1]}]
     for number, values in enumerate([*states, None]):
         labels = {"time": now + number, "transaction": f"t{number}", "correlation": f"c{number}"}
@@ -80,7 +80,7 @@ def test_a_change_has_its_values_system_time_transaction_and_correlation(hub, sy
 
 @pytest.mark.parametrize("kind", ["Log", "Shop"])
 def test_edits_by_services_are_logged_and_their_echoes_are_not(hub, systems, kind):
-    running, started = ready(hub(hub_file(kind=kind, direction="both"))), time.time()
+    running, started = ready(hub(hub_file(kind=kind, direction="both"))), clock.time()
     record = running.node.map("item:K")
     for edit in (
         lambda: record.update({"x": 1}),
@@ -95,7 +95,9 @@ def test_edits_by_services_are_logged_and_their_echoes_are_not(hub, systems, kin
         ("K", "update", "store", {"x": 1}, {"x": 2}),
         ("K", "delete", "store", {"x": 2}, {}),
     ]
-    assert all(started - 1 < each.time <= time.time() and each.correlation and not each.transaction for each in changes)
+    assert all(
+        started - 1 < each.time <= clock.time() and each.correlation and not each.transaction for each in changes
+    )
 
 
 @pytest.mark.parametrize("kind", ["Log", "Shop"])
@@ -185,7 +187,7 @@ class Steps:
         """One page of the log.  A record without values is deleted."""
         self._version += 1
         events = [Event("", {"id": key, **data}, not data, version=self._version) for key, data in records.items()]
-        self._intake.apply(events, Origin("stream", time.time()))
+        self._intake.apply(events, Origin("stream", clock.time()))
 
     def deliver(self):
         due = next_due(self.backlog)
@@ -216,13 +218,13 @@ def noise(size):
 
 
 def test_old_pages_are_removed_and_then_their_segment(steps, monkeypatch):
-    hub, now = steps('changes = "1h"'), time.time()
+    hub, now = steps('changes = "1h"'), clock.time()
     for key, age in (("A", 4000), ("B", 3000)):
-        monkeypatch.setattr(time, "time", lambda age=age: now - age)
+        monkeypatch.setattr(hub.pipeline.clock, "time", lambda age=age: now - age)
         hub.change(key)
     assert hub.drain() == ["A", "B"]
     for later, kept in ((0, ["B"]), (1000, [])):
-        monkeypatch.setattr(time, "time", lambda later=later: now + later)
+        monkeypatch.setattr(hub.pipeline.clock, "time", lambda later=later: now + later)
         hub.sweep()
         assert [change.key for change in logged(hub.pipeline)] == kept
     assert hub.pipeline.change_log.segments() == []
@@ -316,8 +318,8 @@ def test_a_change_that_exceeds_a_row_is_logged_without_its_values(steps, monkeyp
 # -- in a running hub
 
 
-def test_a_failover_overwrites_and_skips_nothing(crdtsync_cluster, hub, systems):
-    cluster, erp, cache = crdtsync_cluster(2), systems["erp"], systems["cache"]
+def test_a_failover_overwrites_and_skips_nothing(virtual_cluster, hub, systems):
+    cluster, erp, cache = virtual_cluster(2), systems["erp"], systems["cache"]
     file = hub_file('failover_after = "1s"', nodes=f"nodes = {[node.name for node in cluster]}\nquorum = false")
     first, second = (hub(file, node=node) for node in cluster)
     until(lambda: len(first.roles) == 2 and first.pipeline.merging)
@@ -343,6 +345,7 @@ def test_a_failover_overwrites_and_skips_nothing(crdtsync_cluster, hub, systems)
     assert len(second.pipeline.change_log.ends("item")) == 3
 
 
+@pytest.mark.threads
 def test_status_has_the_lag_and_the_freshness_on_a_node_and_through_a_client(hub, systems):
     running = ready(hub(hub_file()))
     settle(running, systems)
@@ -358,11 +361,11 @@ def test_status_has_the_lag_and_the_freshness_on_a_node_and_through_a_client(hub
     with closing(serve(running.node, serve="127.0.0.1:0")) as server, crdtsync.connect(server.address) as client:
         stores = [running.pipeline.state, state.State(client)]
         assert [shown(store) for store in stores] == [(0, 0), (0, 0)]
-        systems["cache"].answer, began = refuse, time.time()
+        systems["cache"].answer, began = refuse, clock.time()
         for key in "ABA":
             systems["erp"].put(key, x=len(systems["erp"].log))
         until(lambda: shown(stores[0])[0] == 3 and shown(stores[0])[1] > 0)
         for lag, freshness in map(shown, stores):
-            assert lag == 3 and 0 < freshness <= time.time() - began + 0.001  # the backlog's age, not the cursor's
+            assert lag == 3 and 0 < freshness <= clock.time() - began + 0.001  # the backlog's age, not the cursor's
         systems["cache"].answer = lambda write: None
         until(lambda: [shown(store) for store in stores] == [(0, 0), (0, 0)])

@@ -1,6 +1,5 @@
 """Merge policies, the conflict log and the review queue."""
 
-import time
 from decimal import Decimal
 
 import pytest
@@ -8,6 +7,7 @@ import pytest
 from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.logs import queues
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 
@@ -177,7 +177,7 @@ def test_different_initial_values_of_a_manual_field_wait_for_a_person(hub, syste
 
 def test_an_earlier_edit_that_arrives_late_opens_a_manual_conflict(hub, systems):
     two = Two(hub, systems, '"manual"', "i")
-    earlier = time.time()
+    earlier = clock.time()
     two.a.answer = lambda write: Result("rejected", "offline")
     two.b.put("K", x="b")
     settle(two.running, systems)

@@ -68,11 +68,11 @@ class Faulty(fakes.Shop):
 SYSTEM = f'[systems.shop]\ntype = "{__name__}:Faulty"\ntoken = "{TOKEN}"\n'
 
 
-def hub_file(personal):
+def hub_file(personal, listen):
     key = base64.b64encode(bytes(32)).decode()
     fields = f"[entities.item.fields]\nemail = {{ pii = {str(personal).lower()} }}\nage = 'lww'\n"
     options = "pii = true\nattempts = 1"
-    return f'[hub]\nlisten = "127.0.0.1:0"\npii_key = "{key}"\n{fields}{SYSTEM}{flow("shop", "both", options)}'
+    return f'[hub]\nlisten = "{listen}"\npii_key = "{key}"\n{fields}{SYSTEM}{flow("shop", "both", options)}'
 
 
 @pytest.fixture
@@ -82,7 +82,7 @@ def provoke(hub, systems, caplog, monkeypatch):
 
     def provoked(method, bug, pattern, personal=True):
         monkeypatch.setitem(BUGS, method, bug)
-        running = hub(hub_file(personal))
+        running = hub(hub_file(personal, "127.0.0.1:0" if method == "receive" else ""))
         if method == "receive":
             assert urllib3.request("POST", f"http://{running.address}/hooks/shop", body=b"{}").status >= 400
         elif method == "write":

@@ -9,11 +9,11 @@ from crdtsync.hub.runtime.runner import Hub
 from tests.hub.helpers import flow, ready, system, until
 
 
-def text(names, erp, shop):
+def text(names, erp, shop, listen=""):
     def nodes(indexes):
         return f"nodes = {[names[index] for index in indexes]}"
 
-    settings = '[hub]\nlisten = "127.0.0.1:0"\nfailover_after = "1.5s"\n[entities.item]'
+    settings = f'[hub]\nlisten = "{listen}"\nfailover_after = "1.5s"\n[entities.item]'
     systems = system("erp", "Log", nodes(erp)) + system("shop", "Shop", nodes(shop))
     return settings + systems + flow("erp", "both") + flow("shop", "both")
 
@@ -22,7 +22,7 @@ def test_systems_on_different_nodes_stay_in_step_without_echo(crdtsync_cluster, 
     nodes = list(crdtsync_cluster(2))
     erp, shop = systems["erp"], systems["shop"]
     erp.put("K", x=1, y=1)
-    hubs = [hub(text([node.name for node in nodes], [0], [1]), node=node) for node in nodes]
+    hubs = [hub(text([node.name for node in nodes], [0], [1], "127.0.0.1:0"), node=node) for node in nodes]
     until(lambda: shop.get("K") == erp.get("K"))
     assert [running.roles for running in hubs] == [["erp"], ["shop"]]
     for value in range(2, 6):
@@ -35,8 +35,8 @@ def test_systems_on_different_nodes_stay_in_step_without_echo(crdtsync_cluster, 
     until(lambda: erp.get("K", "x") == 9 and all(node.get("item:K") == {"x": 9, "y": 5} for node in nodes))
 
 
-def test_a_system_fails_over_to_the_majority_and_back(crdtsync_cluster, hub, systems):
-    cluster = crdtsync_cluster(3)
+def test_a_system_fails_over_to_the_majority_and_back(virtual_cluster, hub, systems):
+    cluster = virtual_cluster(3)
     nodes, erp, shop = list(cluster), systems["erp"], systems["shop"]
     file = text([node.name for node in nodes], [0, 1, 2], [0, 1, 2])
     first, second = hub(file, node=nodes[0]), hub(file, node=nodes[1])  # the third node is a witness
@@ -44,7 +44,7 @@ def test_a_system_fails_over_to_the_majority_and_back(crdtsync_cluster, hub, sys
     ready(first)
     erp.put("K", x=1)
     until(lambda: shop.get("K", "x") == 1)
-    cluster.partition([nodes[0]], nodes[1:])
+    cluster.partition([nodes[0].name])
     until(lambda: (first.roles, second.roles) == ([], ["erp", "shop"]))
     shop.put("K", x=2)
     until(lambda: erp.get("K", "x") == 2)

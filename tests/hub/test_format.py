@@ -61,6 +61,7 @@ def write_backup(path):
 
 
 @pytest.mark.parametrize("backup", sorted(GOLDEN.glob("hub-v*.backup")), ids=lambda path: path.stem)
+@pytest.mark.threads
 def test_a_hub_goes_on_from_stored_state(backup, hub, systems, tmp_path):
     erp, shop = systems["erp"], systems["shop"]
     crdtsync.backup.restore([backup], tmp_path / "hub-node", name="golden", new_cluster=True)

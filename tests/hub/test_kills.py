@@ -21,7 +21,7 @@ from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.testing.webhooks import post
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.servers import free_port
-from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 from tests.hub.servers.redis import redis_server  # noqa: F401
 from tests.system.integration.waiting import until
 

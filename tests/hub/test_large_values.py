@@ -2,7 +2,6 @@
 
 import base64
 import random
-import time
 
 import pytest
 import urllib3
@@ -20,10 +19,12 @@ from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.pieces import Pieces, Reference
 from crdtsync.hub.upkeep import pieces as upkeep
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, packed, ready, rows, settle, system, until
 
 KEY = {"PII_KEY": base64.b64encode(bytes(range(32))).decode()}
 MIB = 1 << 20
+LISTEN = 'listen = "127.0.0.1:0"\n'
 
 
 def text(size, seed=0):
@@ -32,7 +33,7 @@ def text(size, seed=0):
 
 
 def hub_file(fields="", settings="", kind="Log", extra=""):
-    entity = f'[hub]\nlisten = "127.0.0.1:0"\n{settings}\n[entities.item.fields]\n{fields}\n'
+    entity = f"[hub]\n{settings}\n[entities.item.fields]\n{fields}\n"
     systems = system("erp") + system("shop", kind) + system("copy")
     return entity + systems + flow("erp", "both", extra) + flow("shop", "both", extra) + flow("copy", "out", extra)
 
@@ -159,7 +160,7 @@ def test_a_reference_is_also_refused_among_ordinary_changes(hub, systems, refere
 
 
 def test_a_large_webhook_is_quarantined_and_replayed_and_leaves_no_pieces(hub, systems):
-    running, body = ready(hub(hub_file('body = "lww"\nprice = { type = "integer" }', kind="Shop"))), text(4 * MIB)
+    running, body = ready(hub(hub_file('body = "lww"\nprice = { type = "integer" }', LISTEN, "Shop"))), text(4 * MIB)
     event = {"data": {"id": "A", "body": body, "price": "low"}}
     assert urllib3.request("POST", f"http://{running.address}/hooks/shop", json=event, timeout=60).status == 200
     store = running.pipeline.state
@@ -197,6 +198,7 @@ def test_personal_values_are_encrypted_and_forgotten(hub, systems):
     assert len(stored_sizes(store)) == 4
     assert scan[:100] not in repr([list(node.bucket(name).items()) for name in node.buckets()])
     assert whole_value(node, node.get("item:A")["scan"]).startswith("pii:1:large:")
+    settle(running, systems)  # an echo that is read after the erasure leaves its pieces to the next search
     actions.forget(store, "item", "A")
     assert stored_sizes(store) == [len(body) + 5] and whole_value(node, node.get("item:B")["body"]) == body
 
@@ -212,7 +214,7 @@ def test_large_values_follow_a_rename_and_an_undo_and_are_forgotten_under_both_k
         erp.emit(Event("", dict(erp.get("B")), previous={"id": "A"}))
     everywhere(systems, "B", **values)
     settle(running, systems)
-    since = time.time()
+    since = clock.time()
     erp.put("B", scan="", body="")
     everywhere(systems, "B", scan="", body="")
     with undo.plan(store, Selection(system="erp", since=since)) as plan:
@@ -243,7 +245,7 @@ def test_pieces_stay_while_a_record_or_a_dead_letter_needs_them(hub, systems):
 
 def test_large_values_cross_nodes(crdtsync_cluster, hub, systems):
     nodes, body = list(crdtsync_cluster(2)), text(2 * MIB)
-    file = hub_file(settings='failover_after = "3s"\nretention.changes = 1', kind="Shop")
+    file = hub_file(settings=LISTEN + 'failover_after = "3s"\nretention.changes = 1', kind="Shop")
     for name, node in (("erp", nodes[0]), ("shop", nodes[1]), ("copy", nodes[1])):
         file = file.replace(f"[systems.{name}]", f'[systems.{name}]\nnodes = ["{node.name}"]')
     hubs = [hub(file, node=node) for node in nodes]

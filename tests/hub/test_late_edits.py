@@ -1,10 +1,9 @@
 """A write that reaches the hub late, as from a till that was offline, is weighed against a deletion by its time."""
 
-import time
-
 from crdtsync.clocks.hybrid import lifted, stamp_of_ms
 from crdtsync.kernels import latest_set
 from crdtsync.rows import values
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until
 
 
@@ -17,7 +16,7 @@ def test_an_edit_from_before_a_deletion_is_taken_back_and_a_later_one_is_not(hub
     until(lambda: not erp.records)
 
     def replayed_edit(txn):
-        key, now = b"item:K\0mx\0l", int(time.time() * 1000)
+        key, now = b"item:K\0mx\0l", int(clock.time() * 1000)
         stamp = lifted(stamp_of_ms(now - 60_000), stamp_of_ms(now))
         txn.put(key, latest_set(txn.get(key), *txn.next_event(), stamp, values.encode(2)))
 

@@ -9,8 +9,8 @@ from crdtsync.hub.logs.stats import Histogram, Stats
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.report import report
 from crdtsync.web.metrics import MetricsServer
+from tests.hub.helpers import until
 from tests.hub.test_sync import start
-from tests.system.integration.waiting import until
 from tests.web.reading import Scrape
 
 NOON = datetime(2999, 3, 2, 12, tzinfo=UTC).timestamp()  # in the future, where retention does not reach
@@ -48,6 +48,7 @@ def test_a_percentile_beyond_the_buckets_is_the_highest_bound():
     assert metrics.percentile(histogram, 0.5) == 3600
 
 
+@pytest.mark.threads
 def test_a_scrape_has_throughput_latency_and_the_breaker(hub, systems):
     running, cache = start(hub, systems), {"flow": "cache.product", "direction": "out"}
     with MetricsServer(running.node, "127.0.0.1:0") as server:

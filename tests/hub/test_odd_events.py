@@ -1,7 +1,6 @@
 """Events that no flow can use: they are counted and can be found, and they break nothing for the others."""
 
 import json
-import time
 from decimal import Decimal
 
 import pytest
@@ -16,6 +15,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.letters import drop, replay
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, system, until
 
 FILE = (
@@ -85,7 +85,7 @@ def test_a_quarantined_event_is_found_by_its_record(pipeline):
         Event("items", {"id": "A"}, error="The row is damaged."),
         Event("items", {"id": "B", "price": "cheap"}),
     ]
-    Intake(pipeline, "shop").apply(events, Origin("poll", time.time()))
+    Intake(pipeline, "shop").apply(events, Origin("poll", clock.time()))
     found = views.source_events(pipeline.state, record="item:A")
     assert [(row["status"], row["records"]) for row in found] == [("quarantined", ["item:A"])] * 2
 
@@ -93,7 +93,7 @@ def test_a_quarantined_event_is_found_by_its_record(pipeline):
 def test_an_event_without_a_flow_is_counted_and_its_resource_is_logged_once(pipeline, caplog):
     intake = Intake(pipeline, "shop")
     for _ in range(3):
-        intake.apply([Event("itmes", {"id": "A"}), Event("items", {"id": "B"})], Origin("poll", time.time()))
+        intake.apply([Event("itmes", {"id": "A"}), Event("items", {"id": "B"})], Origin("poll", clock.time()))
     assert pipeline.stats.totals().outcomes["shop", "in", "ignored"] == 3
     assert [record.message for record in caplog.records if "no inbound flow" in record.message] == [
         "shop: no inbound flow has the resource 'itmes', so its events are ignored. If they are wanted, add a flow or "

@@ -2,7 +2,6 @@
 
 import base64
 import json
-import time
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
@@ -20,7 +19,8 @@ from crdtsync.hub.operations.why import why
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
 from tests.hub import fakes
-from tests.system.integration.waiting import until
+from tests.hub.clock import clock
+from tests.hub.helpers import until
 
 KEY = base64.b64encode(bytes(32)).decode()
 FILE = f"""
@@ -107,7 +107,7 @@ def store(running):
 def settle(store):
     quiet = 0
     while quiet < 3:
-        time.sleep(0.02)
+        clock.sleep(0.02)
         quiet = 0 if any(row["lag"] for row in status(store)["flows"]) else quiet + 1
 
 
@@ -177,7 +177,7 @@ def test_why_and_the_event_log_explain_an_edit_that_lost(store, systems):
     event = first(lambda: views.source_events(store, correlation=logged["correlation"]))
     assert (event["system"], event["records"], event["payload"]["price"]) == ("shop", ["product:A"], "9")
     assert list(views.source_events(store, record="A", status="applied")) == [event]
-    assert not list(views.source_events(store, since=time.time() + 1))
+    assert not list(views.source_events(store, since=clock.time() + 1))
     for name in ("product:Z", "x" * 999, "a\0b", ""):
         with pytest.raises(NotFound):
             why(store, name)

@@ -1,10 +1,9 @@
 """Reading goes on while the hub waits for its disk, as far as that is safe."""
 
-import threading
-
 import crdtsync
 from crdtsync.hub.connector import Event, Page
 from tests.hub import fakes
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, system, until
 
 
@@ -22,7 +21,7 @@ def test_a_page_that_acknowledges_waits_for_the_earlier_pages_too(hub, systems, 
 
     def noted_sync(node):
         sync(node)
-        if threading.current_thread().name == "hub stream/a":
+        if [task.name for task in clock.virtual.running] == ["stream/a"]:
             steps.append("sync")
 
     idle = fakes.Log.stream

@@ -14,10 +14,8 @@ from crdtsync.hub.connectors import postgres, sqlite
 from crdtsync.hub.inbound import intake
 from crdtsync.hub.outbound import moves
 from crdtsync.hub.store import state
-from tests.hub.helpers import flow, ready, rows, system
+from tests.hub.helpers import flow, ready, rows, system, until
 from tests.hub.renaming import FIELDS, QUICK, Postgres, SQLite
-from tests.hub.servers.postgres import postgres_server  # noqa: F401
-from tests.system.integration import waiting
 
 SEEDS = int(os.environ.get("RENAME_SEEDS", "20"))
 KEYS = range(1, 13)
@@ -86,7 +84,7 @@ class Schedule:
 
 
 @pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.long] * (n > 0)) for n in range(SEEDS)])
-def test_rows_keep_their_identity(seed, hub, systems, tmp_path, postgres_server, monkeypatch, request):  # noqa: F811
+def test_rows_keep_their_identity(seed, hub, systems, tmp_path, postgres_server, monkeypatch, request):
     def database(name):
         created = postgres_server.create_database()
         request.addfinalizer(lambda: postgres_server.drop_database(created))
@@ -108,7 +106,7 @@ def test_rows_keep_their_identity(seed, hub, systems, tmp_path, postgres_server,
     for connector in (postgres.Postgres, sqlite.SQLite):
         monkeypatch.setattr(connector, "write", schedule.failing_at_random(connector.write, 0.1))
     running = ready(hub(text))
-    waiting.until(lambda: all(copy.rows() == erp.rows() for copy in copies), 60)
+    until(lambda: all(copy.rows() == erp.rows() for copy in copies), 60)
     first = sorted(erp.names().values())
     for copy in copies:
         copy.annotate()
@@ -124,7 +122,7 @@ def test_rows_keep_their_identity(seed, hub, systems, tmp_path, postgres_server,
             running.stop()
             running = hub(text)
             schedule.failing = True
-    waiting.until(lambda: systems["cache"].calls, 60)
+    until(lambda: systems["cache"].calls, 60)
 
     def differences():
         colours = {name: colour or None for name, (_, colour) in schedule.colours.items()}
@@ -137,7 +135,7 @@ def test_rows_keep_their_identity(seed, hub, systems, tmp_path, postgres_server,
         return {name: set(found[name]) ^ set(expected_of[name]) for name in found if found[name] != expected_of[name]}
 
     try:
-        waiting.until(lambda: not differences() and not rows(running, state.PLACES), 60)
+        until(lambda: not differences() and not rows(running, state.PLACES), 60)
     finally:
         print(differences(), *running.pipeline.state.rows.items(state.PLACES), sep="\n")
     assert rows(running, state.DEAD_LETTERS) == []

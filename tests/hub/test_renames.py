@@ -2,7 +2,6 @@
 
 import base64
 import sqlite3
-import time
 from contextlib import closing
 
 import pytest
@@ -15,10 +14,9 @@ from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.outbound import moves
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 from tests.hub.renaming import FIELDS, Postgres, SQLite
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
-from tests.system.integration import waiting
 
 ERP = system("erp") + flow("erp", "in")
 CACHE = system("cache") + flow("cache", "out")
@@ -146,7 +144,7 @@ def test_stock_and_the_later_movements_of_earlier_orders_follow(hub, systems):
     shop.put("order 1", sku="A", amount=3)
     shop.put("order 2", sku="B", amount=20)
     assert levels() == {"A": 7, "B": 80}
-    before = time.time()
+    before = clock.time()
     rename(erp, ("A", "B"), ("B", "C"), resource="items")
     assert levels() == {"B": 7, "C": 80}
     shop.put("order 1", amount=1)
@@ -226,7 +224,7 @@ def test_an_edit_under_the_old_key_reaches_the_renamed_record(start, till, syste
 @pytest.mark.parametrize("is_answered", [True, False])
 def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, systems, monkeypatch, is_answered):
     running, write, moved = start(till, "both", "verify_every = 0.5"), sqlite.SQLite.write, []
-    waiting.until(lambda: all(row["state"] == "running" for row in status(running.pipeline.state)["flows"]), 20)
+    until(lambda: all(row["state"] == "running" for row in status(running.pipeline.state)["flows"]), 20)
 
     def move_in_a_gap(self, flow, writes):
         if moved or writes[0].previous is None:
@@ -246,7 +244,7 @@ def test_a_row_whose_move_is_in_a_gap_is_not_taken_for_deleted(start, till, syst
     monkeypatch.setattr(moves, "ECHO_SECONDS", 2 if is_answered else 0.01)
     rename(systems["erp"], ("1", "3"))
     until(lambda: moved)
-    waiting.until(lambda: value(running, "3", "price") == 5, 40)
+    until(lambda: value(running, "3", "price") == 5, 40)
     assert till.names() == {3: "Lamp", 2: "Desk"} and till.intact() == {"Lamp", "Desk"}
 
 
@@ -309,7 +307,7 @@ def test_a_key_that_another_systems_record_has_is_refused_until_it_is_free(hub, 
     assert (value(running, "B", "name"), reasons(running)) == ("Red lamp", [])
 
 
-def test_two_databases_rename_each_others_rows(hub, tmp_path, postgres_dsn):  # noqa: F811
+def test_two_databases_rename_each_others_rows(hub, tmp_path, postgres_dsn):
     one, other = SQLite("one", tmp_path).as_copy(), Postgres("other", postgres_dsn).as_copy()
     one.run("INSERT INTO products (id, name) VALUES (1, 'Lamp'), (2, 'Desk'), (3, 'Mat')")
     running = ready(hub(FIELDS + one.flow("both") + other.flow("both")))
@@ -338,7 +336,7 @@ def test_composite_keys_change_places(hub, systems, copy):
     assert reasons(running) == []
 
 
-def test_a_generated_key_changes_too(hub, systems, postgres_dsn):  # noqa: F811
+def test_a_generated_key_changes_too(hub, systems, postgres_dsn):
     copy = Postgres("copy", postgres_dsn)
     copy.run("CREATE TABLE products (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text, note text)")
     systems["erp"].put("1", name="Lamp")
@@ -350,18 +348,18 @@ def test_a_generated_key_changes_too(hub, systems, postgres_dsn):  # noqa: F811
 
 
 @pytest.mark.long
-def test_a_shift_late_in_a_large_transaction_survives_a_restart(hub, tmp_path, postgres_dsn):  # noqa: F811
+def test_a_shift_late_in_a_large_transaction_survives_a_restart(hub, tmp_path, postgres_dsn):
     erp, till, size = Postgres("erp", postgres_dsn).as_source(), SQLite("till", tmp_path).as_copy(), 300
     till.run("CREATE INDEX by_product ON reviews (product)")
     erp.run(f"INSERT INTO products SELECT n, 'p' || n FROM generate_series(1, {size}) n")
     text = FIELDS + erp.flow("in") + till.flow("out")
     running = ready(hub(text))
-    waiting.until(lambda: len(till.names()) == size, 100)
+    until(lambda: len(till.names()) == size, 100)
     till.annotate()
     # PostgreSQL's versions number only the first 4,095 changes of a transaction.
     erp.run("UPDATE products SET price = 1; " * 15 + "UPDATE products SET id = id + 1")
-    waiting.until(lambda: value(running, "100", "name") == "p99", 100)
+    until(lambda: value(running, "100", "name") == "p99", 100)
     running.stop()
     running = hub(text)
-    waiting.until(lambda: not till.run("SELECT 1 FROM products WHERE id = 1"), 150)
+    until(lambda: not till.run("SELECT 1 FROM products WHERE id = 1"), 150)
     assert (till.names(), len(till.intact()), reasons(running)) == (erp.names(), size, [])

@@ -9,7 +9,6 @@ from crdtsync.hub.store import state
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 from tests.hub.renaming import Postgres
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.test_renames import ERP, rename, value
 
 
@@ -65,7 +64,7 @@ def test_an_echo_that_comes_before_the_response_is_no_second_record(hub, systems
 
 
 @pytest.mark.parametrize(("type", "stored"), [("int", [7, 8]), ("char(5)", ["007  ", "008  "])])
-def test_postgres_stores_a_key_in_its_own_way(hub, systems, postgres_dsn, type, stored):  # noqa: F811
+def test_postgres_stores_a_key_in_its_own_way(hub, systems, postgres_dsn, type, stored):
     copy, erp = Postgres("copy", postgres_dsn), systems["erp"]
     for table in ("products", "archive"):
         copy.run(f"CREATE TABLE {table} (id {type} PRIMARY KEY, name text)")

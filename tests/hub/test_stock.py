@@ -1,7 +1,5 @@
 """Ledgers: what counts as a movement, and what does not."""
 
-import time
-
 import pytest
 
 from crdtsync.hub.commit.batches import Committer
@@ -9,6 +7,7 @@ from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, settle, system, until
 
 ITEMS = (
@@ -100,7 +99,7 @@ def test_an_order_that_is_cancelled_after_a_crash_returns_its_stock(hub, systems
 
     def order(version, amount):
         intake.apply(
-            [Event("orders", {"id": 1, "sku": "K", "amount": amount}, version=version)], Origin("inbox", time.time())
+            [Event("orders", {"id": 1, "sku": "K", "amount": amount}, version=version)], Origin("inbox", clock.time())
         )
 
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
@@ -120,7 +119,7 @@ def test_a_record_that_a_service_deletes_during_its_first_merge_is_deleted(hub, 
         if "item:L" in running.node:
             monkeypatch.undo()
             running.node.delete("item:L")
-            time.sleep(0.3)  # for the thread that follows services' writes
+            clock.sleep(0.3)  # for the thread that follows services' writes
         commit(*arguments, **options)
 
     monkeypatch.setattr(Committer, "commit", delete_first)

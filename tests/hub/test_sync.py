@@ -1,9 +1,9 @@
 """Records on their way between systems."""
 
-import time
 from decimal import Decimal
 
 from crdtsync.hub.connector import Event, Result
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until
 
 TWO_WAY = """
@@ -118,7 +118,7 @@ def test_orders_count_once_and_can_be_revised(hub, systems):
 
 def test_a_deletion_stays_and_a_new_record_starts_from_nothing(hub, systems):
     running, shop = start(hub, systems), systems["shop"]
-    late = Event("products", {"id": "A", "title": "Late", "price": 25, "stock": 10}, version=1.5, time=time.time())
+    late = Event("products", {"id": "A", "title": "Late", "price": 25, "stock": 10}, version=1.5, time=clock.time())
     systems["erp"].delete("A", "products")
     until(lambda: shop.get("A", None, "products") is None and systems["cache"].get("A") is None)
     shop.emit(late)

@@ -2,7 +2,6 @@
 
 import base64
 import math
-import time
 import tracemalloc
 from contextlib import closing
 
@@ -21,6 +20,7 @@ from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep import retention
 from crdtsync.service.server import serve
 from crdtsync.testing import Cluster
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until
 from tests.hub.test_renames import rename
 from tests.web.hub_world import token_for
@@ -44,7 +44,7 @@ class World:
     def settle(self):
         """Returns the time, for `since`."""
         settle(self.running, self.systems)
-        return time.time()
+        return clock.time()
 
     def put(self, name, key, /, **values):
         self.systems[name].put(key, **values)
@@ -188,12 +188,12 @@ def test_filters_and_single_changes_one_after_the_other(world):
 
 @pytest.mark.parametrize("shop", KINDS)
 def test_each_event_of_a_page_is_a_change_of_its_own(world, shop):
-    w, now = world(shop=shop), time.time()
+    w, now = world(shop=shop), clock.time()
 
     def page(*states):
         with w.running.pipeline.lock:  # the stream's first page waits here, and takes all that follow as the next
-            w.erp.put("other", at=time.time())
-            time.sleep(0.05)
+            w.erp.put("other", at=clock.time())
+            clock.sleep(0.05)
             for transaction, state_ in states:
                 w.erp.emit(Event("", {"id": "K", **(state_ or {})}, deleted=not state_, transaction=transaction))
         w.settle()
@@ -252,7 +252,7 @@ def test_a_deleted_record_is_restored_with_its_stock_and_its_rank(world, shop):
 
 
 def test_only_records_that_the_system_has_just_created_are_deleted(world, systems):
-    since = time.time()
+    since = clock.time()
     for key in ("found", "gone", "reloaded"):
         systems["erp"].put(key, price=5)
     w = world()
@@ -396,8 +396,8 @@ def test_an_undo_beyond_the_logs_retention_is_refused_and_says_how_far_it_reache
         w.plan(change=expired["id"])
     outcome = w.undo(system="erp", since=cutoff)
     assert w.everywhere("K", "price") == 4
-    next_month = time.time() + 30 * 86400
-    monkeypatch.setattr(time, "time", lambda: next_month)
+    next_month = clock.time() + 30 * 86400
+    monkeypatch.setattr(w.store.clock, "time", lambda: next_month)
     list(retention.Retainer(w.running.pipeline)._undos(Worker(w.running.pipeline, "retention", print)))
     assert undo_log.request(w.store, outcome["id"]) is None and not undo_log.outcome(w.store, outcome["id"]).parts
 

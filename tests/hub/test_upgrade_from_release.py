@@ -26,8 +26,7 @@ from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub import test_kills as kills
 from tests.hub.servers import free_port
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite
 from tests.system.integration.waiting import until
 

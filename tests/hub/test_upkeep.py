@@ -2,7 +2,6 @@
 
 import json
 import threading
-import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
@@ -12,9 +11,10 @@ from crdtsync.hub.operations import views
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
+from tests.hub.clock import clock
+from tests.hub.helpers import until
 from tests.hub.test_operations import KEY
 from tests.hub.test_sync import TWO_WAY
-from tests.system.integration.waiting import until
 
 DAY = 86_400
 
@@ -25,9 +25,9 @@ def count(rows, prefix):
 
 def sweep(pipeline, days_later, monkeypatch):
     """One pass of retention, with its clock ahead."""
-    now, worker = time.time(), Worker(pipeline, "retention", lambda _: None)
+    now, worker = clock.time(), Worker(pipeline, "retention", lambda _: None)
     with monkeypatch.context() as patch:
-        patch.setattr(time, "time", lambda: now + days_later * DAY)
+        patch.setattr(pipeline.clock, "time", lambda: now + days_later * DAY)
         list(Retainer(pipeline).run(worker))
 
 
@@ -54,7 +54,9 @@ def test_old_movements_are_folded_but_not_in_a_ledger_without_a_count(hub, syste
     counted, uncounted = (running.node.map(f"product:{key}").ledger("stock") for key in "AB")
     until(lambda: systems["cache"].get("A", "stock") == 10, 10)
     opening = counted.counted_at
-    systems["shop"].put(1, "orders", placed=time.time(), lines=[{"id": key, "sku": key, "quantity": 3} for key in "AB"])
+    systems["shop"].put(
+        1, "orders", placed=clock.time(), lines=[{"id": key, "sku": key, "quantity": 3} for key in "AB"]
+    )
     until(lambda: counted.counted_at > opening and not count(running.pipeline.state.rows, state.DOCUMENTS), 10)
     assert (counted.value, systems["cache"].get("A", "stock"), uncounted.counted_at) == (7, 7, None)
 

@@ -6,7 +6,6 @@ from datetime import UTC, date, datetime
 
 import pytest
 
-import crdtsync.hub
 from crdtsync.hub import Backlog, Event, Gap, Page, Range, Result, Unavailable
 from crdtsync.hub.inbound import gaps
 from crdtsync.hub.logs import queues
@@ -19,6 +18,7 @@ from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.store import state
 from crdtsync.hub.verification import budget, passes, verifier
 from tests.hub import fakes
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, settle, system, until
 
 OFTEN = "verify_every = 0.05\nlatency_max = 0\n"
@@ -34,8 +34,6 @@ class Database(fakes.Log):
         for page in super().stream(position):
             while not page.events and getattr(self.memory, "pages", None):
                 yield self.memory.pages.pop(0)
-            while page.events and getattr(self.memory, "stalled", False):
-                time.sleep(0.005)
             if hasattr(self.memory, "lag"):
                 page.backlog = Backlog(self.memory.lag, seconds=self.memory.lag)
             yield page
@@ -233,17 +231,17 @@ def test_an_operator_can_have_flows_verified_now(start, systems):
 
 def test_changes_in_flight_are_no_differences(start, systems):
     running, erp = start(branch=OFTEN), systems["erp"]
-    erp.stalled = True
+    clock.stall("stream/erp")
     erp.put("01", price=50)
     erp.delete("02")
     reads = len(erp.calls)
     until(lambda: len(erp.calls) > reads)
     await_passes(running, "cache")
     assert systems["cache"].get("02")
-    erp.stalled = False
+    clock.stall()
     for number in range(200):
         systems["branch" if number % 2 else "erp"].put(f"{number % 20 + 3:02}", price=number)
-        time.sleep(0.003)
+        clock.sleep(0.003)
     for name in ("erp", "branch", "cache"):
         await_passes(running, name)
         assert verification(running, name)["repaired"] == 0
@@ -305,11 +303,11 @@ def test_an_empty_table_always_waits_and_the_conflict_lapses_when_it_is_filled_a
     assert [row["status"] for row in views.conflict_log(running.pipeline.state)] == ["lapsed"]
 
 
-def test_records_that_a_changed_key_leaves_behind_are_not_deleted_unasked(start, systems):
+def test_records_that_a_changed_key_leaves_behind_are_not_deleted_unasked(start, hub, systems):
     running = start()
     running.stop()
     running.config.flows[0].key = "price"
-    with type(running)(running.node, running.config) as again:
+    with hub(running.config) as again:
         until(lambda: open_conflicts(again))
         (changed,) = open_conflicts(again)  # "00" to "09" are now "0" to "9"
         assert "Their rows would become second records." in changed["why"] and not systems["cache"].get("0")
@@ -319,7 +317,7 @@ def test_records_that_a_changed_key_leaves_behind_are_not_deleted_unasked(start,
 
 
 @pytest.mark.parametrize("cause", ["many rows", "a new filter"])
-def test_rows_that_are_found_outside_the_filter_do_not_empty_a_target_unasked(start, systems, cause):
+def test_rows_that_are_found_outside_the_filter_do_not_empty_a_target_unasked(start, hub, systems, cause):
     running = start(OFTEN + 'where = "price < `100`"\n' + "deletes_max = 3" * (cause == "many rows"))
     running.stop()
     if cause == "a new filter":
@@ -327,7 +325,7 @@ def test_rows_that_are_found_outside_the_filter_do_not_empty_a_target_unasked(st
     else:
         for number in range(20, 25):
             systems["erp"].records["", str(number)]["price"] = 100
-    with type(running)(running.node, running.config) as again:
+    with hub(running.config) as again:
         assert "Records whose rows the flow no longer selects: 5." in question(again)["reason"]
         (result,) = Reconciler(again.pipeline.state, again.config).with_store("erp", fix=True)
         await_passes(again, "erp", 3)
@@ -408,7 +406,7 @@ def test_a_gap_outlasts_a_restart_and_a_failure_to_verify_it(start, hub, systems
     running.stop()
     assert systems["cache"].get("01")
     erp.hides_rows = False
-    with type(running)(running.node, running.config) as again:
+    with hub(running.config) as again:
         until(lambda: not systems["cache"].get("01"))
         await_healthy(again)
 
@@ -417,10 +415,10 @@ def test_the_brake_holds_a_burst_of_explicit_deletions(start, systems):
     running, erp, cache = start(AFTER_GAPS + "explicit_deletes_max = 3"), systems["erp"], systems["cache"]
     erp.delete("00")
     until(lambda: not cache.get("00"))
-    erp.stalled = True
+    clock.stall("stream/erp")
     for number in range(1, 20):
         erp.delete(f"{number:02}")
-    erp.stalled = False
+    clock.stall()
     assert "has deleted more than 3 records in a minute" in question(running)["reason"]
     assert len(cache.records) >= 22
     decide(running, "erp")
@@ -487,7 +485,7 @@ def test_slow_deliveries_make_a_flow_degraded(start, systems):
     start().stop()  # a flow's first run leaves out the changes that are older than it
     running = start(cache="latency_max = 20")
     for number in range(20):
-        systems["erp"].emit(Event("", {"id": f"{number:02}", "price": 50}, time=time.time() - 40))
+        systems["erp"].emit(Event("", {"id": f"{number:02}", "price": 50}, time=clock.time() - 40))
         systems["erp"].records["", f"{number:02}"]["price"] = 50
     until(lambda: any("cache.item is degraded. Changes take" in text for text in found(running)["warnings"]))
     assert found(running)["healthy"]
@@ -499,7 +497,7 @@ def test_a_latency_just_beyond_the_limit_counts_only_if_it_lasts(start, slow_min
     recorder = Recorder(running.pipeline.state, stats)
     for minutes_ago in reversed(range(slow_minutes)):
         stats.latency("cache.item", "total", [4.0] * 1000)
-        recorder.record(time.time() - 60 * minutes_ago)
+        recorder.record(clock.time() - 60 * minutes_ago)
     assert any("Changes take" in text for text in found(running)["warnings"]) == is_degraded
 
 
@@ -667,13 +665,13 @@ def test_rows_that_share_a_key_do_not_take_turns(hub, systems):
     until(lambda: not systems["cache"].get("B"))
 
 
-def test_a_flow_can_do_without_verification(start, systems):
+def test_a_flow_can_do_without_verification(start, hub, systems):
     systems["cache"].hides_rows = True
     running = start()
     until(lambda: found(running)["state"] == "degraded")
     running.stop()
     running.config.flows[1].verify = False
-    with type(running)(running.node, running.config) as again:
+    with hub(running.config) as again:
         await_healthy(again)
         assert verification(again, "cache") is None
 
@@ -692,7 +690,7 @@ def test_the_first_copy_of_old_records_is_not_slow(hub, systems):
     text = "[entities.item]\n" + system("erp") + system("cache") + flow("erp", "in")
     running = ready(hub(text))
     for number in range(20):
-        systems["erp"].emit(Event("", {"id": number, "price": 1}, time=time.time() - 1000))
+        systems["erp"].emit(Event("", {"id": number, "price": 1}, time=clock.time() - 1000))
     until(lambda: "item:19" in running.node)
     running.stop()
     running = hub(text + flow("cache", "out", "latency_max = 300"))
@@ -819,7 +817,7 @@ def test_a_row_of_the_hubs_that_is_gone_after_a_gap_was_deleted_unless_a_failove
 
 
 @pytest.mark.parametrize("interruption", ["failure", "restart"])
-def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, systems, interruption, monkeypatch, request):
+def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, hub, systems, interruption, monkeypatch):
     monkeypatch.setattr(gaps, "FAILING_SECONDS_MAX", 3600)
     running, erp, branch = start(AFTER_GAPS, branch=AFTER_GAPS, direction="both"), systems["erp"], systems["branch"]
     erp.lag = 1000
@@ -834,8 +832,7 @@ def test_an_unanswered_write_is_not_repeated_over_an_edit_in_a_gap(start, system
     until(lambda: erp.get("01", "name") != "Lamp")
     if interruption == "restart":
         running.stop()
-        running = crdtsync.hub.run(running.node, running.config)
-        request.addfinalizer(running.stop)
+        running = hub(running.config)
     until(lambda: any(row["state"] == "waiting" for row in found(running)["flows"] if row["system"] == "erp"))
     erp.hides_rows = True
     report_gap(erp, "lost")

@@ -6,7 +6,6 @@ from crdtsync.hub import Event
 from tests.hub import fakes
 from tests.hub.helpers import flow, ready, settle, system, until
 from tests.hub.renaming import Postgres, SQLite
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.test_renames import rename
 
 ACTIVE = "where = \"status == 'active'\"\n"

@@ -197,8 +197,8 @@ class Postgres(Database):
         if self._spare is not None:
             self._spare.__exit__()
         if self._host.server.process is not None:
-            self._drop_database(self._database)
-            self._drop_database("restored")
+            self._host.server.drop_database(self._database)
+            self._host.server.drop_database("restored")
 
     def another(self):
         """An empty database with the same tables, in the same server."""
@@ -245,16 +245,6 @@ class Postgres(Database):
             return False
         return True
 
-    def _drop_database(self, name):
-        admin = self._host.server.dsn()
-
-        def is_dropped():
-            execute(admin, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = %s", [name])
-            self._host.server.drop_database(name)
-            return not execute(admin, "SELECT 1 FROM pg_database WHERE datname = %s", [name])
-
-        until(is_dropped, PATIENCE)
-
     # -- backups and standbys.  Close the database to the application for a snapshot, a restore and a promotion.
 
     def back_up(self, how):
@@ -293,7 +283,7 @@ class Postgres(Database):
     def restore(self, how):
         self._disconnect()
         if how == "dump":
-            self._drop_database(self._database)
+            self._host.server.drop_database(self._database)
             execute(self._host.server.dsn(), f"ALTER DATABASE restored RENAME TO {self._database}")
         else:
             self._take_over(promotes=how == "lagging standby")

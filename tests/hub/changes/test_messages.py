@@ -24,7 +24,7 @@ from tests.hub.connectors.test_http import BEARER, INBOUND, api  # noqa: F401
 from tests.hub.helpers import ready, rows, until
 from tests.hub.servers import sample
 from tests.hub.servers.kafka import kafka  # noqa: F401
-from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 from tests.hub.servers.redis import redis_server  # noqa: F401
 from tests.system.integration import waiting
 

@@ -1,7 +1,6 @@
 """A flow with `deliver = "changes"` through outages, restarts, failovers and retention, and its operators' commands."""
 
 import dataclasses
-import time
 from datetime import UTC, datetime
 from itertools import pairwise
 
@@ -21,6 +20,7 @@ from crdtsync.hub.operations.status import status
 from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.store import codec, state
 from tests.hub.changes.support import HOOK, hub_file, put_statuses, read_all, sent, statuses
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, system, until
 
 LIFE = ["new", "paid", "packed", "shipped"]
@@ -33,7 +33,7 @@ def flow_status(running):
 def expire_all(running):
     log = running.pipeline.change_log
     with running.pipeline.lock:
-        log.remove(list(log.expired(time.time() + 1, 0)))
+        log.remove(list(log.expired(clock.time() + 1, 0)))
 
 
 def test_changes_wait_for_a_target_that_is_down_and_count_as_its_backlog(hub, systems):
@@ -101,6 +101,7 @@ def test_a_refused_change_stays_a_dead_letter_until_it_is_replayed_as_it_was(hub
     assert hook.writes[2].transition.before == {"status": "new"} and not rows(running, state.DEAD_LETTERS)
 
 
+@pytest.mark.threads  # reading the file compares `since` with the machine's clock
 def test_a_new_flow_starts_now_and_a_new_since_starts_it_again(hub, systems):
     running = ready(hub(hub_file(None)))
     put_statuses(systems, "A", "new", "paid")
@@ -204,14 +205,13 @@ def test_a_rate_bounds_each_batch(hub, systems):
 # -- several segments
 
 
-def test_the_order_holds_when_the_next_hub_has_a_clock_that_is_behind(hub, systems, monkeypatch):
+def test_the_order_holds_when_the_next_hub_has_a_clock_that_is_behind(hub, systems):
     systems["hook"].down = True
-    for hours, value in zip((3, 2, 1, 0), LIFE, strict=True):
-        with monkeypatch.context() as patch:
-            patch.setattr(time, "time_ns", lambda hours=hours: int((time.time() + 3600 * hours) * 1e9))
-            with ready(hub(hub_file())) as running:
-                put_statuses(systems, "A", value)
-                read_all(running, systems)
+    for value in LIFE:
+        with ready(hub(hub_file())) as running:
+            put_statuses(systems, "A", value)
+            read_all(running, systems)
+        running.node.time_source.skew -= 3600
     systems["hook"].down = False
     running = hub(hub_file())
     sent(running, systems)
@@ -243,15 +243,15 @@ def test_changes_that_a_failed_node_brings_back_do_not_follow_later_ones(hub, sy
 
 
 @pytest.mark.long
-def test_the_order_holds_through_a_failover_and_back(crdtsync_cluster, hub, systems):
-    cluster = crdtsync_cluster(3)
+def test_the_order_holds_through_a_failover_and_back(virtual_cluster, hub, systems):
+    cluster = virtual_cluster(3)
     nodes = list(cluster)
     text = hub_file(hub='failover_after = "1.5s"', nodes=f"nodes = {[node.name for node in nodes]}")
     first, second = hub(text, node=nodes[0]), hub(text, node=nodes[1])  # the third node is a witness
     systems["hook"].down = True
     for number, (runs, waits) in enumerate([(first, second), (second, first), (first, second)]):
         if number == 1:
-            cluster.partition([nodes[0]], nodes[1:])
+            cluster.partition([nodes[0].name])
         else:
             cluster.heal()
         until(lambda runs=runs, waits=waits: len(runs.roles) == 2 and runs.pipeline.merging and not waits.roles)
@@ -266,8 +266,8 @@ def test_the_order_holds_through_a_failover_and_back(crdtsync_cluster, hub, syst
 
 
 @pytest.mark.long
-def test_a_source_that_another_node_reads_degrades_the_flow(crdtsync_cluster, hub, systems):
-    nodes = list(crdtsync_cluster(2))
+def test_a_source_that_another_node_reads_degrades_the_flow(virtual_cluster, hub, systems):
+    nodes = list(virtual_cluster(2))
     text = system("hook", extra=f"nodes = ['{nodes[0].name}']") + system("erp", extra=f"nodes = ['{nodes[1].name}']")
     text += "[entities.item]" + flow("erp", "in") + flow("hook", "out", 'deliver = "changes"')
     first, _ = (hub(text, node=node) for node in nodes)

@@ -21,7 +21,7 @@ from tests.hub.connectors.messaging import Channel, connect, flow, hub_file, onl
 from tests.hub.contract import ENTITY, SECONDS, items
 from tests.hub.servers import absent, installed, program, sample
 from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
-from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 from tests.hub.servers.schema_registry import registry  # noqa: F401
 from tests.system.integration.waiting import until
 

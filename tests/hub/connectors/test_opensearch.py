@@ -29,7 +29,7 @@ from crdtsync.testing.connectors import SinkContract
 from tests.hub.contract import ENTITY, SECONDS
 from tests.hub.servers import free_port
 from tests.hub.servers.certificate import self_signed
-from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 from tests.hub.servers.redis import redis_server  # noqa: F401
 from tests.system.integration.waiting import until
 

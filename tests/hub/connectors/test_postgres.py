@@ -21,7 +21,7 @@ from crdtsync.hub.connector import Unavailable, Write
 from crdtsync.testing.connectors import SinkContract, SourceContract
 from tests.hub.connectors.sql_contract import Items, SqlContract
 from tests.hub.contract import ENTITY, SECONDS, items
-from tests.hub.servers.postgres import PostgresServer, execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import PostgresServer, execute
 from tests.system.integration.waiting import until
 
 psycopg2 = pytest.importorskip("psycopg2")
@@ -129,7 +129,7 @@ class Database:
 
 
 @pytest.fixture
-def db(postgres_dsn):  # noqa: F811
+def db(postgres_dsn):
     database = Database(postgres_dsn)
     database.run(PRODUCTS)
     yield database
@@ -289,7 +289,7 @@ def test_lost_changes_call_for_a_rescan_until_that_is_stored(db, accident):
     assert unstored.first.rescan and stored.first.rescan and not db.stream(stored.position).first.rescan
 
 
-def test_a_clean_restart_of_the_server_needs_no_rescan(db, postgres_server):  # noqa: F811
+def test_a_clean_restart_of_the_server_needs_no_rescan(db, postgres_server):
     stream = db.stream()
     stream.until(lambda page: page.position is None)
     stopping = threading.Thread(target=postgres_server.stop)
@@ -591,7 +591,7 @@ def test_mistakes_in_the_file_are_explained(keys, message):
 
 
 @pytest.fixture
-def erp(db, relayed, postgres_server):  # noqa: F811
+def erp(db, relayed, postgres_server):
     """The keys of the system, and an outage of it."""
     dsn, outage = relayed(db.dsn, postgres_server.port)
     return f'type = "postgres"\ndsn = "{dsn}"', outage
@@ -627,7 +627,7 @@ class TestTable(SqlContract):
         table.gap, table.lose_data = gap, lambda: db.run("TRUNCATE items")
         return table
 
-    def test_nothing_is_lost_when_the_server_crashes(self, db, hub, table, postgres_server):  # noqa: F811
+    def test_nothing_is_lost_when_the_server_crashes(self, db, hub, table, postgres_server):
         table.put("first", "x", 0)
         node = hub(ENTITY + table.toml).node
         until(lambda: items(node), SECONDS)

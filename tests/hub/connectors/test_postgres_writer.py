@@ -10,7 +10,6 @@ import pytest
 
 from tests.hub.connectors.test_postgres import db, delete, put  # noqa: F401
 from tests.hub.connectors.test_similar_keys import assert_the_first_key_keeps_its_row
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 pytest.importorskip("psycopg2")
 

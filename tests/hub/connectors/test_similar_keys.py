@@ -6,7 +6,7 @@ from crdtsync.hub.connector import Write
 from crdtsync.hub.operations import views
 from tests.hub.connectors.sqlite_support import put, sqlite_file  # noqa: F401
 from tests.hub.contract import SECONDS
-from tests.system.integration.waiting import until
+from tests.hub.helpers import until
 
 
 def delete(key):

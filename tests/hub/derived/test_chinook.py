@@ -6,11 +6,10 @@ import pytest
 
 from crdtsync.hub.operations.status import status
 from tests.hub.derived.queries import entity
+from tests.hub.helpers import until
 from tests.hub.servers import sample
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.whole_databases.databases import Postgres
-from tests.system.integration.waiting import until
 
 PATIENCE = 120
 ALBUMS = """

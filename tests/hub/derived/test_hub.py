@@ -62,6 +62,7 @@ def names(hub, systems):
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
+@pytest.mark.threads
 def test_targets_have_the_result_of_the_query_under_random_changes_and_restarts(hub, systems, seed):
     chance, erp, text = random.Random(seed), systems["erp"], hub_file(QUERIES)
     running = ready(hub(text))
@@ -153,19 +154,21 @@ def test_rows_that_cannot_be_records_hold_up_no_others(hub, systems):
 
 
 @pytest.mark.long
+@pytest.mark.threads
 def test_a_query_that_takes_long_degrades_the_status_and_can_be_stopped(hub, systems, monkeypatch):
     monkeypatch.setattr("crdtsync.hub.derived.deriver.BEHIND_SECONDS", 0.1)
     lists = ", ".join(f"json_each(p.numbers) {name}" for name in "abcd")
     running = ready(
         hub(hub_file({"slow": (["id"], f"select p._key as id, count(*) as n from product p, {lists} group by 1")}))
     )
-    until(lambda: "slow" in running.pipeline.derived_until)
+    until(lambda: running.pipeline.progress.derived.has_reached("slow", 1))
     systems["erp"].put("A", "product", numbers=list(range(1000)))
     until(lambda: "slow has been behind its sources" in said(running))
     running.stop()
     until(lambda: "hub derived/slow" not in [thread.name for thread in threading.enumerate()])
 
 
+@pytest.mark.threads
 def test_why_names_the_records_behind_a_derived_one(hub, systems):
     erp = systems["erp"]
     erp.put("1", "category", name="Tea", parent=None)

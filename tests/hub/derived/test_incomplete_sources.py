@@ -21,7 +21,8 @@ class Warehouse(Log):
     """Its scan of the stock waits for `may_scan`, and its stream is inside a transaction while `in_transaction`."""
 
     def scan(self, flow, position):
-        while flow.resource == "stock" and not self.memory.may_scan.wait(0.01):
+        while flow.resource == "stock" and not self.memory.may_scan.is_set():
+            self.clock.sleep(0.01)
             yield Page()
         yield from super().scan(flow, position)
 

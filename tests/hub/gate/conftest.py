@@ -1,12 +1,8 @@
-"""The tests in this folder share their servers."""
-
 import pytest
 
 from crdtsync.hub.gate import review
 from crdtsync.hub.verification import budget, passes, verifier
 from tests.hub.gate.site import Site
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.whole_databases.conftest import database  # noqa: F401
 
 

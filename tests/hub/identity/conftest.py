@@ -1,8 +1,6 @@
 import pytest
 
 from crdtsync.hub.runtime import identities
-from tests.hub.servers.mysql import mariadb_server, mysql_server  # noqa: F401
-from tests.hub.servers.postgres import postgres_server  # noqa: F401
 
 
 @pytest.fixture(autouse=True)

@@ -2,6 +2,8 @@
 
 from contextlib import closing
 
+import pytest
+
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.identity.checks import doubt
 from crdtsync.hub.operations import views
@@ -64,6 +66,7 @@ def test_an_address_that_changes_under_a_running_hub_is_noticed(hub, systems):
     assert systems["other"].writes == []
 
 
+@pytest.mark.threads
 def test_a_second_hub_and_a_restart_ask_nothing(hub, systems, crdtsync_node):
     copied(hub, systems).stop()
     ready(hub(text(), node=crdtsync_node)).stop()

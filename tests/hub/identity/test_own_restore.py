@@ -43,8 +43,8 @@ def test_a_restored_hub_does_not_deliver_its_old_backlog(hub, systems, tmp_path,
     assert all(write.deleted for write in copy.writes if write.key == "b")
 
 
-def test_a_takeover_is_no_restore(crdtsync_cluster, hub, systems):
-    nodes = list(crdtsync_cluster(2))
+def test_a_takeover_is_no_restore(virtual_cluster, hub, systems):
+    nodes = list(virtual_cluster(2))
     placed = f"nodes = {[node.name for node in nodes]}\nquorum = false"
     text = "[hub]\nfailover_after = 1\n[entities.item]" + server("erp", extra=placed) + server("copy", extra=placed)
     text += flow("erp", "in") + flow("copy", "out")

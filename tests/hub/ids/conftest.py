@@ -1,8 +1,6 @@
 import pytest
 
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 
 @pytest.fixture
@@ -16,12 +14,12 @@ def till(tmp_path):
 
 
 @pytest.fixture
-def branch(postgres_dsn):  # noqa: F811
+def branch(postgres_dsn):
     return Postgres("branch", postgres_dsn)
 
 
 @pytest.fixture
-def depot(mariadb_url):  # noqa: F811
+def depot(mariadb_url):
     return MariaDB("depot", mariadb_url)
 
 

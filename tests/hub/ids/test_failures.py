@@ -4,7 +4,6 @@ import os
 import random
 import signal
 import sqlite3
-import time
 from contextlib import closing, contextmanager
 from itertools import count
 
@@ -16,6 +15,7 @@ from crdtsync.hub.operations import actions, undo
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import Database, errors, hub_file, letters, until_all, until_names
 from tests.hub.test_kills import HubProcess
@@ -165,7 +165,7 @@ def test_undo_and_reconcile_work_with_the_keys_of_the_hub(hub, office, other):
     store = running.pipeline.state
     until_all(both, Database.orders, [("Ben", "tea")])
     until_names(both, "Ada", "Ben")
-    ids, since = [db.ids() for db in both], time.time()
+    ids, since = [db.ids() for db in both], clock.time()
     office("DELETE FROM orders")
     office("DELETE FROM customers WHERE name = 'Ben'")
     until_names(both, "Ada")
@@ -181,8 +181,8 @@ def test_undo_and_reconcile_work_with_the_keys_of_the_hub(hub, office, other):
 
 
 @pytest.mark.long
-def test_two_creations_are_a_conflict_also_on_different_nodes(crdtsync_cluster, hub, office, till):
-    nodes, both = list(crdtsync_cluster(2)), [office.create(), till.create()]
+def test_two_creations_are_a_conflict_also_on_different_nodes(virtual_cluster, hub, office, till):
+    nodes, both = list(virtual_cluster(2)), [office.create(), till.create()]
     for db, node in zip(both, nodes, strict=True):
         db.settings += f'\nnodes = ["{node.name}"]'
     office.add("Ada")
@@ -221,14 +221,14 @@ def test_rows_come_and_go_in_every_database_while_the_hub_is_killed(office, till
             id = db.ids()[name]
             db(f"DELETE FROM orders WHERE customer = {id}")
             db(f"DELETE FROM customers WHERE id = {id}")
-        time.sleep(0.05)
+        clock.sleep(0.05)
 
     for _ in range(8):
         with closing(HubProcess(tmp_path, 0)) as process:
             process.start()
-            awaited, deadline = create(office), time.monotonic() + 120
+            awaited, deadline = create(office), clock.monotonic() + 120
             while awaited not in till.names():
-                assert time.monotonic() < deadline
+                assert clock.monotonic() < deadline
                 work()
             for _ in range(chance.randrange(20)):
                 work()

@@ -1,7 +1,6 @@
 """From a destroyed row to the undo that puts it back, with a running hub and real databases."""
 
 import base64
-import time
 from contextlib import closing
 
 import pytest
@@ -12,6 +11,7 @@ from crdtsync.hub.kept import pages
 from crdtsync.hub.operations import actions, verify
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.kept.support import (
     answer,
@@ -110,7 +110,7 @@ def test_an_undos_own_deletion_is_announced_and_can_be_undone(start, erp, shop):
 
 def test_rows_that_a_first_copy_has_overwritten_come_back_and_stay(start, erp, shop, caplog):
     shop.run("INSERT INTO item VALUES (1, 'own', 'top'), (2, 'mine', 'low')")
-    began, running = time.time(), start()
+    began, running = clock.time(), start()
     has(shop, "SELECT name FROM item ORDER BY id", [("a",), ("b",), ("c",)])
     listed = changes(running, system="shop")
     assert {(each["key"], each["kind"], each["cause"]) for each in listed} == {
@@ -285,7 +285,7 @@ def test_two_ways_with_local_ids_double_nothing(database, hub, tmp_path, request
     def everything():
         return {name: sorted(till.run(f"SELECT * FROM {name}")) for name in ("customer", "sale", "receipt", "visit")}
 
-    before, began, source = everything(), time.time(), next(iter(running.config.systems))
+    before, began, source = everything(), clock.time(), next(iter(running.config.systems))
     office.run("DELETE FROM customer WHERE name = 'bob'")
     has(till, "SELECT name FROM customer", [("ann",)])
     until(lambda: sum(change["kind"] == "delete" for change in changes(running)) == 3)
@@ -338,7 +338,7 @@ def test_two_ways_with_shared_ids_get_the_values_of_the_undo(database, hub, requ
     request.addfinalizer(running.stop)
     has(till, "SELECT count(*) FROM note", [(2,)])
     till.run("UPDATE item SET shelf = 'top'", "UPDATE note SET line = 'x'")
-    before, began = (till.run(ITEMS), till.run(NOTES)), time.time()
+    before, began = (till.run(ITEMS), till.run(NOTES)), clock.time()
     office.run("UPDATE item SET name = 'oops' WHERE id = 1")
     has(till, "SELECT name FROM item WHERE id = 1", [("oops",)])
     office.run("DELETE FROM item")
@@ -353,7 +353,7 @@ def test_two_ways_with_shared_ids_get_the_values_of_the_undo(database, hub, requ
 @pytest.mark.long
 def test_a_row_that_was_overwritten_twice_gets_its_first_state(start, shop):
     shop.run("INSERT INTO item VALUES (1, 'own', 'top')")
-    began, running, name = time.time(), start(), "SELECT name FROM item WHERE id = 1"
+    began, running, name = clock.time(), start(), "SELECT name FROM item WHERE id = 1"
     has(shop, name, [("a",)])
     shop.run("UPDATE item SET name = 'drift' WHERE id = 1")
     until(lambda: verified(running) or shop.run(name) == [("a",)])  # a pass leaves out what has only just been written

@@ -4,8 +4,7 @@ from contextlib import closing
 import pytest
 
 from tests.hub.servers import mysql
-from tests.hub.servers.mysql import mariadb_server  # noqa: F401
-from tests.hub.servers.postgres import execute, postgres_server  # noqa: F401
+from tests.hub.servers.postgres import execute
 
 
 class Postgres:

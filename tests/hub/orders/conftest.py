@@ -5,8 +5,6 @@ from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.helpers import ready
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite
 from tests.hub.orders.cycle import Erp, connect, hub_file
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 
 def stocked(shop):

@@ -1,3 +1,1 @@
 from tests.hub.ordering.conftest import database  # noqa: F401
-from tests.hub.servers.mysql import mariadb_server  # noqa: F401
-from tests.hub.servers.postgres import postgres_server  # noqa: F401

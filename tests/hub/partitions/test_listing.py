@@ -21,7 +21,6 @@ from crdtsync.hub.partitions.keys import own_events
 from crdtsync.hub.partitions.layout import part_of
 from tests.hub.ordering.conftest import MariaDB
 from tests.hub.partitions.test_databases import ALL, file, pair, until_equal
-from tests.hub.servers.mysql import mysql_server  # noqa: F401
 
 PARTITIONS = 5
 PIECES = [*"0001279aAfFiITtzZ  --+./:{}\\'_", "2024-01-02", "10:30", ".0", "550E8400-E29B-41D4-A716-446655440000"]

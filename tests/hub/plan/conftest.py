@@ -1,12 +1,8 @@
-"""The tests in this folder share their servers."""
-
 import socket
 
 import pytest
 
 from tests.hub.plan.planning import Site
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.whole_databases.conftest import database  # noqa: F401
 
 

@@ -16,6 +16,8 @@ from tests.hub.partitions import test_one_node as partitions
 from tests.hub.plan.planning import counted, kinds, rows_of
 from tests.hub.whole_databases.databases import SQLite
 
+pytestmark = pytest.mark.threads  # a plan copies the store to a node on the machine's clock
+
 COPY = system("a") + system("b") + flow("a", "in") + flow("b", "out")
 
 

@@ -1,7 +1,7 @@
 """MariaDB and MySQL servers with a binary log.
 
-Import both fixtures of a pair: `mariadb_url` needs `mariadb_server`, and `mysql_url` needs `mysql_server`.  MySQL is
-installed only for tests that are marked `long`.
+The tests of the hub share one of each kind, and each gets a database of its own.  MySQL is installed only for tests
+that are marked `long`.
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""A PostgreSQL server with logical decoding.  Import both fixtures: `postgres_dsn` needs `postgres_server`."""
+"""A PostgreSQL server with logical decoding.  The tests of the hub share one, and each gets a database of its own."""
 
 import itertools
 import shutil
@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.hub.servers import Server, absent, program
+from tests.system.integration.waiting import until
 
 try:
     import psycopg2
@@ -106,11 +107,17 @@ class PostgresServer(Server):
         return name
 
     def drop_database(self, name):
-        """Its replication slots go with it.  One that is still in use keeps the database until the server ends."""
-        try:
-            execute(self.dsn(), f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
-        except psycopg2.errors.ObjectInUse:
-            pass
+        """Its replication slots go with it.  Later tests use their names, so a hub that still reads one is cut off."""
+
+        def is_dropped():
+            execute(self.dsn(), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = %s", (name,))
+            try:
+                execute(self.dsn(), f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
+            except psycopg2.errors.ObjectInUse:
+                return False
+            return True
+
+        until(is_dropped, 30)
 
 
 @pytest.fixture(scope="session")

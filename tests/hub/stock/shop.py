@@ -5,10 +5,10 @@ A test decides when each webhook arrives.  Polls show an order only once some ch
 
 import copy
 import threading
-import time
 
 from crdtsync.hub import Connector, Event, Page, Result, Table, Unavailable
 from tests.hub import fakes
+from tests.hub.clock import clock
 
 
 class Shop:
@@ -28,7 +28,7 @@ class Shop:
     def _save(self, table, resource, id, data):
         self._version += 1
         aliases = [f"product:{data['id']}"] if resource == "products" else []
-        table[id] = Event(resource, data, time=time.time(), version=self._version, ref=id, aliases=aliases)
+        table[id] = Event(resource, data, time=clock.time(), version=self._version, ref=id, aliases=aliases)
         self.webhooks.append(copy.deepcopy(table[id]))
 
     def add(self, id, stock=None, **fields):
@@ -49,7 +49,7 @@ class Shop:
         with self.lock:
             self.move(sku, -units, location)
             id, line = str(len(self.orders) + 1), {"id": 1, "sku": sku, "units": units, "location": location}
-            self._save(self.orders, "orders", id, {"id": id, "at": time.time(), "lines": [line]})
+            self._save(self.orders, "orders", id, {"id": id, "at": clock.time(), "lines": [line]})
             return id
 
     def cancel(self, id):
@@ -119,7 +119,7 @@ class Webshop(Connector):
     def poll(self, position):
         shop = self.shop
         with shop.lock:
-            visible = time.time() - shop.lag if shop.is_searchable else 0
+            visible = clock.time() - shop.lag if shop.is_searchable else 0
             orders = [shop.read("orders", id) for id, event in shop.orders.items() if event.data["at"] <= visible]
             products = [shop.read("products", sku) for sku in shop.products]
         yield Page([] if position is None else orders + products, "started")

@@ -1,7 +1,6 @@
 """The lines of an order: on which record each is booked, and when."""
 
 import copy
-import time
 
 import pytest
 
@@ -13,6 +12,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.logs import queues
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import REREADS
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, rows, until
 from tests.hub.stock.shop import Shop, Webshop
 
@@ -34,14 +34,14 @@ class Books:
 
     def send(self, resource, data, **more):
         self.version += 1
-        self.intake.apply([Event(resource, data, version=self.version, **more)], Origin("inbox", time.time()))
+        self.intake.apply([Event(resource, data, version=self.version, **more)], Origin("inbox", clock.time()))
         assert not list(self.pipeline.state.rows.items(state.DEAD_LETTERS))
 
     def product(self, id, sku, stock):
         self.send("products", {"sku": sku, "stock": stock}, ref=id, aliases=[id])
 
     def order(self, at=None, **line):
-        self.send("orders", {"id": 1, "at": at or time.time(), "lines": [{"id": 7, **line}]})
+        self.send("orders", {"id": 1, "at": at or clock.time(), "lines": [{"id": 7, **line}]})
 
     def levels(self, *keys):
         return [self.node.map(f"item:{key}").ledger("stock").value for key in keys]
@@ -98,9 +98,9 @@ def test_a_line_that_gets_another_product_moves(books):
 
 
 def test_a_count_between_a_sale_and_its_return_supersedes_only_the_sale(books):
-    sold = time.time() - 1000
+    sold = clock.time() - 1000
     books.product("1", "A", 10)
-    returns = [{"amount": 1, "at": sold + 1}, {"amount": 2, "at": time.time()}]
+    returns = [{"amount": 1, "at": sold + 1}, {"amount": 2, "at": clock.time()}]
     for _ in range(2):
         books.order(at=sold, sku="A", units=2, returns=returns)
         assert books.levels("A") == [12]
@@ -109,7 +109,7 @@ def test_a_count_between_a_sale_and_its_return_supersedes_only_the_sale(books):
 
 
 def test_a_line_that_begins_to_take_stock_after_a_count_is_booked(books):
-    ordered = time.time() - 1000
+    ordered = clock.time() - 1000
     books.order(at=ordered, sku="A", units=0)
     books.product("1", "A", 10)
     books.order(at=ordered, sku="A", units=2)
@@ -118,7 +118,7 @@ def test_a_line_that_begins_to_take_stock_after_a_count_is_booked(books):
 
 def test_a_return_counts_although_its_sale_is_older_than_the_retention(books):
     books.product("1", "A", 10)
-    books.order(at=time.time() - 40 * 86_400, sku="A", units=0, returns=[{"amount": 3, "at": time.time()}])
+    books.order(at=clock.time() - 40 * 86_400, sku="A", units=0, returns=[{"amount": 3, "at": clock.time()}])
     assert books.levels("A") == [13]
 
 
@@ -126,8 +126,8 @@ def test_a_document_that_was_posted_without_the_new_keys_is_not_booked_again(boo
     earlier = Books(books.node, FILE.replace('"stock"', '{ field = "stock", record = "", returns = "" }'))
     earlier.product("parent", "TEE", 50)
     earlier.product("red", "TEE-RED", None)
-    line = {"sku": "TEE-RED", "units": 4, "records": ["red", "parent"], "at": time.time()}
-    line["returns"] = [{"amount": 1, "at": time.time() + 1}]
+    line = {"sku": "TEE-RED", "units": 4, "records": ["red", "parent"], "at": clock.time()}
+    line["returns"] = [{"amount": 1, "at": clock.time() + 1}]
     earlier.order(**line)
     books.version = earlier.version
     books.order(**line)
@@ -151,6 +151,6 @@ def test_a_webhook_that_differs_from_the_polled_order_of_its_version_is_read_aga
     same = copy.deepcopy(shop.orders[order])
     shop.orders[order].data["lines"][0]["units"] = 7
     for event in (same, shop.orders[order]):
-        queues.put_events(store, "shop", [queues.pack_event(event)], None, received=time.time())
+        queues.put_events(store, "shop", [queues.pack_event(event)], None, received=clock.time())
     until(lambda: running.node.get("item:A")["stock"] == 43 and not rows(running, REREADS))
     assert shop.fetched == [order]

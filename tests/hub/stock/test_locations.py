@@ -1,7 +1,5 @@
 """Stock by location: counts, transfers, and what each channel may sell."""
 
-import time
-
 import pytest
 
 import crdtsync.hub
@@ -12,6 +10,7 @@ from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.operations.why import why
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import flow, ready, system, until
 from tests.hub.stock.world import ERP, shop_flows
 
@@ -152,7 +151,7 @@ def test_a_location_that_nobody_has_counted_starts_from_nothing_but_empties_no_s
     world.sync()
     world.wait()
     assert (levels(world), other.products["A"].data["levels"]) == ([10, 0, 0, 10], {"1": 10, "3": 6})
-    world.erp("counts", sku="A", place="c", quantity=0, baseline=True, event={"time": time.time() - 1000})
+    world.erp("counts", sku="A", place="c", quantity=0, baseline=True, event={"time": clock.time() - 1000})
     world.sync()
     assert other.level("A", "3") == 0
 
@@ -224,7 +223,7 @@ def test_an_order_at_a_location_that_the_hub_did_not_follow_is_not_booked_once_i
     world.restart(FIELDS + WAREHOUSE + MIRROR)
     world.erp("items", sku="A", title="Lamp", a=10, b=0, c=7)
     world.sleep(5)
-    other.orders[order].version, other.orders[order].time = 100, time.time()  # as when it is archived
+    other.orders[order].version, other.orders[order].time = 100, clock.time()  # as when it is archived
     for _ in range(3):
         world.wait()
     assert (levels(world), other.level("A", "3"), world.verdicts()) == ([10, 0, 7, 17], 7, [])

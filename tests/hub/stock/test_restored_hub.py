@@ -11,8 +11,6 @@ from crdtsync.hub.store import state
 from tests.hub.helpers import ready, rows, until
 from tests.hub.identity.support import until_healthy
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 FILE = """
 [entities.product.fields]

@@ -1,7 +1,5 @@
 """A node writes to a database whose level counts, and dies before any other node has heard of that."""
 
-import time
-
 import pytest
 
 from crdtsync.hub.logs import heartbeats
@@ -9,10 +7,9 @@ from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.ids.databases import MariaDB, Postgres, SQLite
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 
 FILE = """
 [hub]
@@ -119,12 +116,12 @@ def test_the_successor_tells_the_hubs_level_from_a_count(day, was_written):
     day.cut()
     day.sell(day.till, "sold", 10)
     day.sell(day.till, "counted", 10)
-    sold_at = time.time()
-    until(lambda: time.time() // 1 > sold_at)  # or a person would be asked whether MariaDB's count includes that sale
+    sold_at = clock.time()
+    until(lambda: clock.time() // 1 > sold_at)  # or a person would be asked whether MariaDB's count includes that sale
     day.erp("UPDATE products SET stock = 50 WHERE sku = 'counted'")
     until(lambda: day.stock(day.a, "counted") == 50)
     counted_at = day.a.map("product:counted").ledger("stock").counted_at.timestamp()
-    until(lambda: time.time() > counted_at + 1)  # MariaDB's log has whole seconds
+    until(lambda: clock.time() > counted_at + 1)  # MariaDB's log has whole seconds
     day.sell(day.till, "counted", 1)
     day.sell(day.a, "counted", 3)
     day.sell(day.a, "sold", 2)

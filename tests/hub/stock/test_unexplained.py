@@ -1,7 +1,5 @@
 """A shop's level changes at once only by known movements and counts.  Any other difference waits for the orders."""
 
-import time
-
 import pytest
 
 from crdtsync.hub import Result
@@ -12,6 +10,7 @@ from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.why import why
 from crdtsync.hub.store import state
+from tests.hub.clock import clock
 from tests.hub.helpers import ready, rows, until
 from tests.hub.stock.shop import Shop
 from tests.hub.stock.world import ERP, LAG, shop_flows
@@ -468,14 +467,14 @@ def test_a_running_hub_waits_and_asks_and_reconcile_leaves_the_level_alone(hub, 
     assert status(store)["state"] != "healthy"
     actions.resolve(store, rows(running, state.OPEN_CONFLICTS)[0]["id"], side="shop", by="ada", reason="a delivery")
     until(lambda: running.node.get("item:A")["stock"] == 85)
-    systems["erp"].put("1", "items", sku="A", stock=10, counted=time.time())
+    systems["erp"].put("1", "items", sku="A", stock=10, counted=clock.time())
     until(lambda: shop.level("A") == 10)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("policy", ["adjust", "conflict"])
-def test_a_standby_takes_over_a_wait_and_its_verdict_counts_once(crdtsync_cluster, hub, systems, policy):
-    cluster, shop = crdtsync_cluster(2), systems.setdefault("shop", Shop(lag=3600))
+def test_a_standby_takes_over_a_wait_and_its_verdict_counts_once(virtual_cluster, hub, systems, policy):
+    cluster, shop = virtual_cluster(2), systems.setdefault("shop", Shop(lag=3600))
     shop.add("A", 50)
     systems["erp"].put("1", "items", sku="A", stock=50)
     nodes = f"nodes = {[node.name for node in cluster]}\nquorum = false\n"

@@ -1,9 +1,5 @@
-"""The tests in this folder share their servers."""
-
 import pytest
 
-from tests.hub.servers.mysql import mariadb_server, mariadb_url  # noqa: F401
-from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.whole_databases.databases import MariaDB, Postgres, SQLite, init
 
 

@@ -1,0 +1,72 @@
+"""The time of a hub test.  It is the machine's until the `hub` fixture starts a hub without threads, and then virtual.
+
+Virtual time passes only while the test waits: in `clock.sleep`, `clock.until`, and an operation that waits for the hub.
+"""
+
+import sqlite3
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from crdtsync.devtools.hub_sim.nodes import open_node
+from crdtsync.devtools.hub_sim.virtual import EPOCH, VirtualTime
+from tests.system.integration import waiting
+
+JULIAN_DAY_OF_1970 = 2440587.5
+LOOK_SECONDS = 0.01  # between two looks at a condition
+
+
+class PresentClock:
+    def __init__(self):
+        self.virtual = None  # the `VirtualTime`, while the test has one
+        self.skew = 0.0  # of its nodes
+
+    def time(self):
+        return time.time() if self.virtual is None else self._machine.time()
+
+    def monotonic(self):
+        return time.monotonic() if self.virtual is None else self._machine.monotonic()
+
+    def sleep(self, seconds):
+        (time if self.virtual is None else self.virtual).sleep(seconds)
+
+    def until(self, condition, seconds):
+        if self.virtual is None:
+            waiting.until(condition, seconds)
+        else:
+            assert self.virtual.run_until(condition, seconds, LOOK_SECONDS), f"not within {seconds} virtual seconds"
+
+    def stall(self, *names):
+        """From now on, these tasks and no others get no step, as in a call that hangs."""
+        self.virtual.may_step = lambda task: task.name not in names or task.stopping
+
+    def open_node(self, **settings):
+        return open_node(self.virtual, skew=self.skew, **settings)
+
+    @contextmanager
+    def made_virtual(self):
+        """The time of day goes on from the machine's, which has dated what the test has done so far."""
+        self.virtual = VirtualTime()
+        self.skew = time.time() - EPOCH - self.virtual.now
+        self._machine, connect = self.virtual.clock(self.skew), sqlite3.connect
+
+        def connect_on_this_clock(*arguments, **options):
+            """The hub's triggers date a change by julianday('now')."""
+            connection = connect(*arguments, **options)
+            connection.create_function("julianday", 1, lambda now: self.time() / 86_400 + JULIAN_DAY_OF_1970)
+            return connection
+
+        def refuse_to_sleep(seconds):
+            pytest.fail("The hub stands still in time.sleep. Call clock.sleep, or mark the test `threads`.")
+
+        try:
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(sqlite3, "connect", connect_on_this_clock)
+                patch.setattr(time, "sleep", refuse_to_sleep)
+                yield
+        finally:
+            self.virtual = None
+
+
+clock = PresentClock()
