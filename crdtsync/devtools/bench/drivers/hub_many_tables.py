@@ -1,4 +1,4 @@
-"""What a hub's tables cost, apart from their rows: processor time for the first copy, and threads and load when idle."""
+"""What a hub's tables cost, apart from their rows: CPU time for the first copy, and threads and load when idle."""
 
 from __future__ import annotations
 
