@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub import Hub
-from crdtsync.hub.inbound.webhooks import WebhookApp
+from crdtsync.hub.inbound import webhooks
 from crdtsync.testing.webhooks import Message
 
 
@@ -20,11 +21,14 @@ class _LoopWithoutThreads(asyncio.SelectorEventLoop):
 
 
 class Receiver:
-    """Each request is answered within one step."""
+    """Each request is answered within one step, so the answer cannot wait until a standby has the events.
+
+    That wait matters only to a sender that repeats what was not acknowledged, and WooCommerce never does.
+    """
 
     def __init__(self, world: World) -> None:
         self._world, self._loop = world, _LoopWithoutThreads()
-        self._apps: dict[Hub, WebhookApp] = {}
+        self._apps: dict[Hub, webhooks.WebhookApp] = {}
 
     def post(self, system: str, message: Message) -> int:
         """Returns the status of the response, or 0 if no hub answers."""
@@ -44,7 +48,8 @@ class Receiver:
 
         encoded = [(name.lower().encode(), value.encode()) for name, value in headers.items()]
         scope = {"method": "POST", "path": f"/hooks/{system}", "headers": encoded, "query_string": b""}
-        self._loop.run_until_complete(self._apps[hub](scope, receive, send))
+        with mock.patch.object(webhooks, "await_standby", lambda *_: ()):
+            self._loop.run_until_complete(self._apps[hub](scope, receive, send))
         status: int = responses[0]["status"]
         world.trace(f"{hub.node.name} answers {status} to {system}'s {headers['X-WC-Webhook-Topic']} {body[:12]!r}")
         world.count("webhook")
