@@ -12,7 +12,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-long test-long-store test-long-hub test-long-pure test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
+.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-long test-long-store test-long-hub test-long-pure test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect collect-store collect-hub lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -92,19 +92,22 @@ check:
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not long and not slow' --ignore $(ALONE) \
 		$(UNIT:%=tests/%) tests/test_*.py
 
-# Compile the test modules once, instead of in every worker.
-collect: $(VENV)/.kernels $(VENV)/.packages
-	@$(BIN)/python -m pytest --collect-only -qqq > $(VENV)/collected || { cat $(VENV)/collected; exit 1; }
+# Compile the test modules once, instead of in every worker, and in two halves for two cores.
+collect: collect-store collect-hub
+collect-store: TESTS = $(OUTSIDE_THE_HUB)
+collect-hub: TESTS = $(HUB)
+collect-store collect-hub: $(VENV)/.kernels $(VENV)/.packages
+	@$(BIN)/python -m pytest --collect-only -qqq $(TESTS) > $(VENV)/$@.log || { cat $(VENV)/$@.log; exit 1; }
 
 # All tests on the compiled kernels, then those closest to the kernels again on the pure ones. The first run also checks
-# that both produce the same bytes. Many tests wait for processes, so four workers keep two cores busy.
+# that both produce the same bytes. Many tests wait for processes, so five workers keep two cores busy.
 ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 ALONE := tests/storage/test_lack_of_memory.py
 HUB := tests/hub tests/deploy
 OUTSIDE_THE_HUB := $(addprefix --ignore ,$(HUB) $(ALONE))
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries lint types proto-check collect
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist worksteal $(OUTSIDE_THE_HUB)
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 5 --dist worksteal $(OUTSIDE_THE_HUB)
 	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-client test-alone test-pure
 
 # A file stays on one worker, so that its server starts once.  `.ci/servers` installs the servers; without one, its tests skip.
@@ -144,7 +147,7 @@ test-sanitized: env
 		tests/system/hostile tests/hub/test_codec.py tests/hub/test_settled.py tests/hub/connectors/test_pgoutput.py --timeout 3600
 
 # Every test with all its cases, in four parts that can be run alone. A part that fails does not stop the others.
-# The campaigns of random seeds run this share of their size; at 100 they take most of a day.
+# The campaigns of random seeds run this share of their size; at 100 they take many hours.
 LONG_PERCENT ?= 5
 LONG_PARTS := test-sanitized test-long-store test-long-pure test-long-hub
 $(LONG_PARTS): export ALL_CASES := 1

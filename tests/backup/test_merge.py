@@ -19,6 +19,7 @@ from crdtsync.storage.integrity.check import check
 from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
 from tests.backup.test_cluster import agree, listening
 from tests.backup.test_incremental import random_write
+from tests.lengths import first_few
 from tests.system.integration.waiting import until
 
 
@@ -148,7 +149,7 @@ def test_members_converge_after_a_merge_over_many_seeds(tmp_path: Path, seed: in
     test_members_converge_after_a_merge_of_diverged_histories(tmp_path, seed)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_few(range(3)))
 def test_members_converge_after_a_merge_of_diverged_histories(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     with opened(tmp_path / "a") as node:

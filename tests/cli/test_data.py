@@ -17,6 +17,7 @@ import pytest
 import crdtsync
 from tests.cli.conftest import Run
 from tests.cli.running import PATIENCE, Done, Process, call, command, environment
+from tests.lengths import first_few
 
 
 def rows(done: Done) -> list[dict[str, object]]:
@@ -342,7 +343,7 @@ def test_watch_prints_a_resume_token_when_terminated(run: Run, number: int) -> N
 ASCII = {"LC_ALL": "C", "LANG": "", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
 
 
-@pytest.fixture(params=["ASCII", pytest.param("KOI8-R", marks=pytest.mark.long), "EUC-JP"])
+@pytest.fixture(params=first_few(["ASCII", "KOI8-R", "EUC-JP"]))
 def locale(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """Build a locale with the given encoding, and return the environment variables that select it."""
     if request.param == "ASCII":

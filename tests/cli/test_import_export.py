@@ -38,6 +38,7 @@ from crdtsync.files.dump.source import Options, Source
 from crdtsync.files.table import Mark
 from tests.cli.conftest import Run
 from tests.cli.running import PATIENCE, Process, command, environment
+from tests.lengths import first_few
 
 VALUES: list[Any] = [
     None, True, 1, 1.0, 2**70, -0.5, float("inf"), "text", "12", '"quoted"', "", "line\r\nbreak", "\r", b"\0\xff",
@@ -314,7 +315,7 @@ def interrupt_import(number: int, lines: list[bytes], fed: Callable[[], bool], *
     return process.returncode
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("number", first_few([signal.SIGKILL, signal.SIGINT, signal.SIGTERM]))
 def test_killed_import_resumes_exactly_where_it_stopped(run: Run, served: Process, tmp_path: Path, number: int) -> None:
     file, position = tmp_path / "numbers.ndjson", tmp_path / "position"
     write_counters(file, COUNT)

@@ -14,6 +14,7 @@ import pytest
 
 import crdtsync
 from tests.cli.running import PATIENCE, Process, call, command, started
+from tests.lengths import first_few
 from tests.service.caller import Caller, add
 from tests.system.integration.waiting import until
 from tests.web.serving import client_of
@@ -228,7 +229,7 @@ def test_start_fails_on_a_port_in_use(tmp_path: Path) -> None:
         pass
 
 
-@pytest.mark.parametrize("port", ["--listen", "--serve"])
+@pytest.mark.parametrize("port", first_few(["--listen", "--serve"]))
 def test_node_joins_after_a_start_that_failed_on_a_port_in_use(tmp_path: Path, port: str) -> None:
     """The retry works whether or not the cluster admitted the node before the bind failed."""
     with started(tmp_path / "x") as first, socket.create_server(("127.0.0.1", 0)) as other:

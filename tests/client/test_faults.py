@@ -267,6 +267,7 @@ def test_stream_survives_disconnects(served: Served) -> None:
         assert client.status()["counters"]["stream_reconnects"] > 0
 
 
+@pytest.mark.long
 def test_stream_survives_sigkill(process: Process) -> None:
     with crdtsync.connect(process.address, timeout=30.0, attempts=1000, stream_operations=50) as client:
         with client.stream() as stream:

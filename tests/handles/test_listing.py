@@ -28,6 +28,7 @@ def test_live_keys_are_listed_once_in_byte_order(node: Data) -> None:
     assert [item.type for item in node.items("a ")] == ["orset", "pncounter"]
 
 
+@pytest.mark.long
 def test_objects_that_are_larger_than_a_slice(node: Data) -> None:
     count = SLICE * 2 + 7
     node.orset("big").update(range(count))

@@ -85,6 +85,7 @@ def test_nodes_without_a_majority_evict_nobody() -> None:
     assert counts(nodes[0], "absences_proposed") == 0
 
 
+@pytest.mark.long
 def test_isolated_node_does_not_count_silence() -> None:
     """n0 is isolated for a long time. The members that it cannot hear may still hear each other."""
     cluster, nodes = mesh_with_auto_eviction(4)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from crdtsync.membership.records import EXPIRED
 from crdtsync.replication import messages as m
 from tests.replication.cluster import BUCKET, Cluster, Node
@@ -53,6 +55,7 @@ def test_late_bye_does_not_complete_a_later_leave() -> None:
     assert "k/last words" in nodes[0].live()
 
 
+@pytest.mark.long
 def test_late_bye_does_not_remove_a_member() -> None:
     cluster, nodes, bye = killed_while_leaving()
     cluster.run(3600.0)

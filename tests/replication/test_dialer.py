@@ -194,6 +194,7 @@ def test_few_survivors_of_a_large_cluster_find_each_other() -> None:
     cluster.until(lambda: linked(*left))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moved", [False, True])
 def test_halves_of_a_large_cluster_meet_although_all_have_enough_links(moved: bool) -> None:
     cluster, nodes = mesh(13, **SPARSE)
@@ -229,6 +230,7 @@ def test_joiner_of_a_large_cluster_dials_few_members_and_no_old_addresses() -> N
     assert joiner.dialled == []
 
 
+@pytest.mark.long
 def test_joiner_reconnects_to_its_sponsor_in_a_large_cluster() -> None:
     """Otherwise every broken link would restart its bootstrap from the beginning."""
     cluster, nodes = mesh(13, **SPARSE)
@@ -247,6 +249,7 @@ def test_joiner_reconnects_to_its_sponsor_in_a_large_cluster() -> None:
     assert joiner.engine.ctx.counters["sponsors_lost"] == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["sought", "alone"])
 def test_address_that_leads_to_a_connected_peer_is_dialed_rarely(how: str) -> None:
     """An address can move with a service. Redialing it would keep replacing a working link."""
@@ -422,6 +425,7 @@ def test_resyncing_nodes_may_reach_each_other_first_through_a_service_address() 
     cluster.until(lambda: n1.engine.state == n2.engine.state == "member", 60.0)
 
 
+@pytest.mark.long
 def test_components_meet_through_a_service_address_after_all_moved() -> None:
     """Two nodes are down while the others move, and restart together. They must not remain an isolated pair."""
     cluster, nodes = mesh(5)
@@ -439,6 +443,7 @@ def test_components_meet_through_a_service_address_after_all_moved() -> None:
     cluster.until(cluster.equal, 300.0)
 
 
+@pytest.mark.long
 def test_node_with_enough_links_stops_dialing_a_service_address() -> None:
     """Each dial would replace a working link or add an unneeded one."""
     cluster, nodes = mesh(13, **SPARSE)

@@ -543,6 +543,7 @@ def test_dead_joiner_expires_in_a_sparse_mesh() -> None:
     cluster.until(lambda: all(node.store.identity.members()["j"].state == EXPIRED for node in nodes))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3, 13])
 def test_running_joiner_is_not_expired_by_members_that_cannot_reach_it(count: int) -> None:
     """Its bootstrap takes longer than `joining_expiry`, so an expiry would restart it forever."""

@@ -9,7 +9,7 @@ import pytest
 
 from crdtsync.errors import LastHolder, MembershipMisuse
 from crdtsync.kernels import row_dead
-from tests.lengths import long_cases
+from tests.lengths import first_few, long_cases
 
 from .placed import hold, leave, placed, restart, settle
 
@@ -64,7 +64,7 @@ def run(seed: int) -> None:
     cluster.until(lambda: not any(row_dead(image) for node in members for b in BUCKETS for _, image in node.rows(b)))
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_few(range(3)))
 def test_random_changes_lose_nothing(seed):
     run(seed)
 

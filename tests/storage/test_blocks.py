@@ -154,6 +154,7 @@ def test_a_snapshot_does_not_use_a_database_that_was_created_after_it_began(tmp_
         assert [each.result() for each in reads] == [None]
 
 
+@pytest.mark.long
 def test_salvage_loses_few_entries_to_any_flipped_byte_and_invents_none(tmp_path: Path) -> None:
     keys = [b"\0\0\0\1object:%04d" % number for number in range(300)]
     with closing(LmdbMap(tmp_path / "m", 1 << 24)) as table:

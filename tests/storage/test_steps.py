@@ -24,7 +24,7 @@ from crdtsync.storage.table.lmdb_kv import LmdbMap
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.view import View
 from crdtsync.storage.wal.disk import MemoryDisk
-from tests.lengths import cases, fault_points
+from tests.lengths import cases, fault_points, first_few
 from tests.storage.helpers import (
     bucket_of,
     check_invariants,
@@ -306,7 +306,7 @@ def kill_between_steps(path: Path, patch: pytest.MonkeyPatch, commits: int) -> t
     return found
 
 
-@pytest.mark.parametrize("salvaged", [False, True])
+@pytest.mark.parametrize("salvaged", first_few([False, True]))
 def test_files_with_pending_steps_pass_the_check_and_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, salvaged: bool
 ) -> None:

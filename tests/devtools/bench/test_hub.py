@@ -32,6 +32,7 @@ def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path:
     assert "set DEBEZIUM_PYTHON" in adapter("debezium").missing()
 
 
+@pytest.mark.long
 def test_acknowledged_webhook_without_a_record_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = hub_webhooks._request
     monkeypatch.setattr(hub_webhooks, "_request", lambda secret, id: real(secret, max(id, 1)))

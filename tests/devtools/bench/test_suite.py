@@ -131,6 +131,7 @@ def test_suite_is_run_reported_and_published(
     assert readme.count("| **1** |") == len(publish.HEADLINES) and "**15 of the 44 judged goals are not" in readme
 
 
+@pytest.mark.long
 def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     FakeSamples(monkeypatch, 100.0)
     first, second, root = tmp_path / "first", tmp_path / "second", tmp_path / "tree"

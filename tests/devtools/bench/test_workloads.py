@@ -65,11 +65,11 @@ def test_every_driver_and_adapter_is_used() -> None:
 
 
 def one_workload_of_each_driver() -> list[object]:
-    """Those of the hub start servers and take 10 to 30 seconds each."""
+    """Every fourth is in `make test`, but none of the hub's, which start servers and take 10 to 30 seconds each."""
     chosen = {each.driver: each for each in ALL}.values()
     return [
-        pytest.param(each, id=each.name, marks=[pytest.mark.long] if each.name.startswith("hub-") else [])
-        for each in chosen
+        pytest.param(each, id=each.name, marks=[pytest.mark.long] if at % 4 or each.name.startswith("hub-") else [])
+        for at, each in enumerate(chosen)
     ]
 
 

@@ -77,6 +77,7 @@ def test_replicas_match_the_file_after_a_kill_and_a_partition(finished: tuple[Pa
     assert str(directory) in messages
 
 
+@pytest.mark.long
 def test_rerun_of_a_finished_demo_only_compares(january: Path, finished: tuple[Path, int, str, str]) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(finished[0]))
     output, messages = process.communicate(timeout=TIMEOUT)
@@ -128,6 +129,7 @@ def test_missing_flight_data_prints_install_help_and_creates_nothing(tmp_path: P
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.long
 @needs_proc
 def test_interrupted_demo_leaves_no_process_and_can_resume(january: Path, tmp_path: Path) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))
@@ -143,6 +145,7 @@ def test_interrupted_demo_leaves_no_process_and_can_resume(january: Path, tmp_pa
     assert "\nEQUAL: " in output
 
 
+@pytest.mark.long
 @needs_proc
 def test_unexpected_worker_exit_exits_1(january: Path, tmp_path: Path) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))

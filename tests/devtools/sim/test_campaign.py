@@ -116,6 +116,7 @@ def test_invalid_arguments_are_named_in_the_error(arguments: list[str], named: s
     assert exited.value.code == 2 and named in capsys.readouterr().err
 
 
+@pytest.mark.long
 def test_module_entry_point_runs_seeds_in_parallel() -> None:
     """Under `python -m` the module is `__main__`, so worker processes cannot import its contents by that name."""
     args = [sys.executable, "-m", "crdtsync.sim", "--seeds", "0..1", "--jobs", "2", "--without", "power"]

@@ -10,11 +10,12 @@ import pytest
 
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.plan import FEATURES, draw
+from tests.lengths import first_few
 
 SEEDS = range(500, 506)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", first_few(SEEDS))
 def test_a_seed_replays_exactly(seed: int) -> None:
     first, second = [], []
     one, two = run(seed, trace=first.append), run(seed, trace=second.append)

@@ -123,9 +123,9 @@ def retiring(seed: int) -> Plan:
 
 BUGS: tuple[Any, ...] = (
     (drop_the_decrements_in_a_fold, retiring, 10, "meaning: .* counter"),
-    (hide_the_marker, retiring, 10, "clock: .* hands out"),
+    pytest.param(hide_the_marker, retiring, 10, "clock: .* hands out", marks=LONG),
     (serve_a_bucket_before_loading_it, moving, 10, "placement: .* serves"),
-    (replay_no_registers, offline, 10, "meaning"),
+    pytest.param(replay_no_registers, offline, 10, "meaning", marks=LONG),
     pytest.param(never_fold, retiring, 10, "liveness: .* cells of retired actors", marks=LONG),
     pytest.param(retire_without_stability, retiring, 30, "meaning|floor", marks=LONG),
     pytest.param(resume_feeds_without_retired_actors, retiring, 30, "feed: .* did not change", marks=LONG),

@@ -11,10 +11,10 @@ import pytest
 from crdtsync import kernels
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.plan import DISASTERS_FROM, FEATURES, FEATURES_FROM, Plan, basic, draw
-from tests.lengths import ALL_CASES, cases, long_cases
+from tests.lengths import ALL_CASES, cases, first_few, long_cases
 
-SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else 50  # the pure kernels are many times slower
-CHUNK = 50
+CHUNK = cases(50)
+SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else CHUNK  # the pure kernels are many times slower
 FEATURE_SEEDS = 3
 RARE_FAULTS = (
     "old copy", "clone", "lost disk", "flip in the table", "flip in the journal", "evict", "evict by force", "absence",
@@ -62,8 +62,8 @@ def test_only_high_seeds_draw_features_and_in_every_combination() -> None:
     assert len({features(FEATURES_FROM + number) for number in range(100)}) == 2 ** len(FEATURES) - 1
 
 
-# Only the most recent ones: the older a seed, the less its current run resembles the schedule that failed.
-@pytest.mark.parametrize("seed", regression_seeds()[-cases(len(regression_seeds())) :])
+# The most recent ones first: the older a seed, the less its current run resembles the schedule that failed.
+@pytest.mark.parametrize("seed", first_few(reversed(regression_seeds()), 7))
 def test_regression_seeds_pass(seed: int) -> None:
     verdict = run(seed, plan=basic(seed))
     assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
@@ -84,17 +84,10 @@ DISASTER_SEEDS = (
     30_119_876,  # a server's record kept a dead clone's address, so an edge node never reached that server
     30_121_322,  # an edge node kept the tombstone of a reset whose cell the servers had folded and collected
 )
-DISASTER_SEEDS_SHORT = 3  # the others are long tests
 
 
 @pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="the pure kernels are many times slower")
-@pytest.mark.parametrize(
-    "seed",
-    [
-        *DISASTER_SEEDS[:DISASTER_SEEDS_SHORT],
-        *(pytest.param(seed, marks=pytest.mark.long) for seed in DISASTER_SEEDS[DISASTER_SEEDS_SHORT:]),
-    ],
-)
+@pytest.mark.parametrize("seed", first_few(DISASTER_SEEDS))
 def test_regression_seeds_with_disasters_pass(seed: int) -> None:
     verdict = run(seed)
     assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])

@@ -69,6 +69,7 @@ def test_every_fault_can_be_disabled() -> None:
         assert name not in CLOCKS or {*plan.skews, *plan.drifts} <= {0.0, 1.0, *draw(3).skews, *draw(3).drifts}
 
 
+@pytest.mark.long
 def test_command_selects_faults_shrinks_and_replays_cases(tmp_path, capsys) -> None:
     assert program.main(["--seed", "2", "--only", "loss"]) == 0
     assert "ok" in capsys.readouterr().out

@@ -26,6 +26,7 @@ def test_ten_nodes_converge_with_little_redundant_traffic() -> None:
     assert run.messages > 0 and run.bytes > run.messages
 
 
+@pytest.mark.long
 def test_every_node_converges_and_pulls_fail_only_under_loss() -> None:
     lossless, lossy = (measure(1, 10, loss, 2.0, recovery=False) for loss in (0.0, 0.3))
     for run in (lossless, lossy):

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 import crdtsync
-from tests.lengths import long_cases
+from tests.lengths import cases, long_cases
 from tests.system.integration.kill_worker import (
     CHECKING,
     DONE,
@@ -105,7 +105,7 @@ LONG = (pytest.mark.long, pytest.mark.timeout(0))
 
 
 @pytest.mark.parametrize(
-    ("seed", "kills"), [(20131, 15), *(pytest.param(seed, long_cases(500), marks=LONG) for seed in (1, 2))]
+    ("seed", "kills"), [(20131, cases(15)), *(pytest.param(seed, long_cases(500), marks=LONG) for seed in (1, 2))]
 )
 def test_no_acknowledged_write_is_lost(
     seed: int, kills: int, tmp_path: Path, survivor: crdtsync.Node, capsys: pytest.CaptureFixture[str]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lengths import long_cases
+from tests.lengths import first_few, long_cases
 
 from .checker import Checker, cuts, moments
 from .images import Machine
@@ -58,7 +58,7 @@ def check_cuts(recorded: list[Step], count: int, scratch: Path, seed: int) -> Ch
     return checker
 
 
-@pytest.mark.parametrize("durability", DURABILITIES)
+@pytest.mark.parametrize("durability", first_few(DURABILITIES))
 def test_power_cuts_at_random_moments(recorder: Path, tmp_path: Path, scratch: Path, durability: str) -> None:
     recorded = record_run(recorder, tmp_path, durability)
     check_cuts(recorded, 40, scratch, 1)
