@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import bisect
+import math
 from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any
@@ -36,7 +38,7 @@ class Hosts:
     def __init__(self, world: World, nodes: int, hub_file: str) -> None:
         self._world, self._hub_file = world, hub_file
         self._cluster = SimulatedCluster(world.time, NAMES[:nodes])
-        self._endings: list[tuple[float, Callable[[], None]]] = []  # of the faults that last
+        self._endings: list[tuple[float, Callable[[], None]]] = []  # of the faults that last, the next first
         self._commits_fail_until: dict[str, float] = {}  # by node
         for name in NAMES[:nodes]:
             world.machines[name] = Machine(name, self._cluster.node(name))
@@ -62,14 +64,15 @@ class Hosts:
 
     def next_ending(self) -> float:
         """When `end_faults` has something to do, by `VirtualTime.now`."""
-        return min((at for at, _ in self._endings), default=float("inf"))
+        return self._endings[0][0] if self._endings else math.inf
 
     def end_faults(self) -> None:
         """Those whose time is over."""
         while self.next_ending() <= self._world.time.now:
-            ending = min(self._endings, key=lambda each: each[0])
-            self._endings.remove(ending)
-            ending[1]()
+            self._endings.pop(0)[1]()
+
+    def _end_after(self, seconds: float, ending: Callable[[], None]) -> None:
+        bisect.insort(self._endings, (self._world.time.now + seconds, ending), key=lambda each: each[0])
 
     def disarm(self) -> None:
         """No further fault strikes."""
@@ -107,7 +110,7 @@ class Hosts:
         world.trace(f"FAULT {kind} of {machine.name} for {seconds} s")
         world.count(f"fault: {kind}")
         world.node_faults.append(NodeFault(kind, machine.name, now, now + seconds))
-        self._endings.append((world.time.now + seconds, ending))
+        self._end_after(seconds, ending)
 
     def _set_trap(self, machine: Machine, fault: Callable[[], None]) -> None:
         def trap(place: str) -> None:
@@ -137,7 +140,8 @@ class Hosts:
 
     def _fail_commits(self, machine: Machine, seconds: float) -> None:
         self._note("failed store commit", machine, seconds)
-        self._commits_fail_until[machine.name] = self._world.time.now + seconds
+        until = self._commits_fail_until.get(machine.name, 0)
+        self._commits_fail_until[machine.name] = max(until, self._world.time.now + seconds)
 
     def _freeze(self, machine: Machine, seconds: float) -> None:
         """Between two steps, or within one.  That one goes on only after all the others' steps of that time."""
@@ -171,4 +175,4 @@ class Hosts:
                 machine.node = self._cluster.restore(machine.name, backup)
                 self._start(machine)
 
-        self._endings.append((self._world.time.now + seconds, restore))
+        self._end_after(seconds, restore)

@@ -30,12 +30,12 @@ PLANTS = [
         "if True:",
     ),
     Plant(
-        "repeated-edit",
-        "An edit that is read again goes to a parked record that has become more like it than its own.",
+        "repeated-rename",
+        "A change of key that is read again renames the record that has the old key now.",
         "edits.keys",
-        "KeyReader._at",
-        "if self._is_repeat(work, arrival):",
-        "if False:",
+        "KeyReader._changed_row",
+        " or self._is_repeat(work, reading.arrival):",
+        ":",
     ),
     Plant(
         "forgotten-departure",

@@ -145,7 +145,10 @@ class World:
 
     def machine_with(self, clock: Clock) -> Machine | None:
         """None if the process that had this clock has ended."""
-        return next((m for m in self.machines.values() if m.node is not None and m.node.time_source is clock), None)
+        for machine in self.machines.values():
+            if machine.node is not None and machine.node.time_source is clock:
+                return machine
+        return None
 
     def _after_call(self, call: Call) -> None:
         if call.commits and isinstance(call.server, Database):

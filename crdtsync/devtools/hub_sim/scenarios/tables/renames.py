@@ -61,19 +61,23 @@ class Renames(base.Tables):
             source_flow={"read_only": ["colour"]},
             **base.draw_settings(random, all_columns=False),
         )
-        writes = [cls._draw_write(random, layout, number, at) for number, at in enumerate(times(random, WRITES_MIN, 3))]
+        # Each run has only a few patterns, so that these meet each other often.
+        patterns = random.sample(PATTERNS, 3) + (random.sample(OVERLAPPING, 3) if layout.defers_keys else [])
+        moments = enumerate(times(random, WRITES_MIN, first=2))
+        writes = [cls._draw_write(random, layout, patterns, number, at) for number, at in moments]
         choices = [("lost log", system) for system in layout.systems("both") if system != SOURCE]
         faults = base.draw_faults(random, writes, choices, random.choice([0, 0, 1]))
-        # A change of key that the hub has missed looks like a deletion and a creation, so the source keeps its log.
-        node_faults = (*base.WITHOUT_RESTORE, *["failed store commit"] * 5)
+        if random.random() < 0.6:  # a rename commits a part of its page, which a failure then has read again
+            faults.append(Action(2, "failed store commit", {"node": nodes[0], "seconds": writes[-1].at - 2}, True))
         actions = writes + faults + base.draw_connection_faults(random, writes, layout)
-        return base.draft_of(layout, nodes, actions, node_faults)
+        # A change of key that the hub has missed looks like a deletion and a creation, so the source keeps its log.
+        return base.draft_of(layout, nodes, actions, base.WITHOUT_RESTORE)
 
     @staticmethod
-    def _draw_write(random: Random, layout: Layout, number: int, at: float) -> Action:
+    def _draw_write(random: Random, layout: Layout, patterns: list[str], number: int, at: float) -> Action:
         if random.random() < 0.35:
-            pattern = random.choice(PATTERNS + (OVERLAPPING if layout.defers_keys else []))
-            picks = [random.randrange(1000) for _ in range(5)]
+            pattern = random.choice(patterns)
+            picks = [random.randrange(random.choice([2, 1000])) for _ in range(5)]
             arguments = {"system": SOURCE, "pattern": pattern, "picks": picks, "value": f"v{number}"}
             return Action(at, "change keys", arguments | {"edits": random.random() < 0.5})
         system = random.choice(list(layout.directions))
@@ -105,9 +109,9 @@ class Renames(base.Tables):
 
 def _moves(rows: list[Row], arguments: Mapping[str, Any]) -> list[tuple[str, int | None]]:
     """Tags with their new keys.  None deletes the row."""
-    picks, others = arguments["picks"], sorted(rows, key=lambda row: row["id"])
+    picks, others = arguments["picks"], list(rows)
     free = [key for key in range(1, len(rows) + 5) if all(row["id"] != key for row in rows)]
-    keys: dict[str, int | None] = {"gone": None, "free": free.pop(picks[3] % 4), "free2": free[picks[4] % 3]}
+    keys: dict[str, int | None] = {"gone": None, "free": free.pop(picks[3] % 2), "free2": free[picks[4] % 3]}
     if len(rows) < ROWS_MIN:
         return [(arguments["value"], keys["free"])]
     named = {name: others.pop(pick % len(others)) for name, pick in zip("abc", picks, strict=False)}
