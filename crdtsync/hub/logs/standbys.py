@@ -26,9 +26,12 @@ def offer_confirmations(store: State) -> Callable[[], None]:
     """Answer the other hubs until the result is called."""
 
     def confirm(_caller: str, token: bytes) -> bytes:
-        store.node.wait_for(token.decode(), LOOK_SECONDS)  # the caller asks again if that fails
+        try:
+            store.node.wait_for(token.decode(), LOOK_SECONDS)
+        except errors.WaitTimeout:
+            return b""  # so the caller asks again
         store.node.sync()
-        return b""
+        return token
 
     return store.node.answer(_call_name(store), confirm).close
 
@@ -48,8 +51,9 @@ def _is_replicated(store: State, system: System, token: str) -> bool:
     seen, is_awaited = heartbeats.seen_by_standbys(store, system), False
     for node in sorted(seen, key=seen.__getitem__, reverse=True):
         try:
-            store.node.call(node, _call_name(store), token.encode(), timeout=CALL_SECONDS)
-            return True
+            if store.node.call(node, _call_name(store), token.encode(), timeout=CALL_SECONDS):
+                return True
+            is_awaited = True
         except errors.CrdtsyncError as error:  # one that offers nothing has stopped, or is of an earlier release
             is_awaited |= not isinstance(error, errors.NotOffered | errors.UnsupportedByMember)
     return not is_awaited

@@ -140,6 +140,7 @@ def test_the_successor_tells_the_hubs_level_from_a_count(day, was_written):
 def in_doubt(day, monkeypatch):
     """`a` has been alone for so long that it has acknowledged a write of its own, and a count."""
     monkeypatch.setattr(heartbeats, "AWAITED_SECONDS", 0)
+    monkeypatch.setattr(heartbeats, "TAKEOVER_TIMES", 0)
     day.cut()
     day.sell(day.a, "sold", 2)
     day.erp("UPDATE products SET stock = 50 WHERE sku = 'counted'")
