@@ -103,7 +103,7 @@ collect-store collect-hub: $(VENV)/.kernels $(VENV)/.packages
 # that both produce the same bytes. Many tests wait for processes, so five workers keep two cores busy.
 ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 ALONE := tests/storage/test_lack_of_memory.py
-HUB := tests/hub tests/deploy
+HUB := tests/deploy tests/hub
 OUTSIDE_THE_HUB := $(addprefix --ignore ,$(HUB) $(ALONE))
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries lint types proto-check collect
@@ -111,8 +111,9 @@ test:
 	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-client test-alone test-pure
 
 # A file stays on one worker, so that its server starts once.  `.ci/servers` installs the servers; without one, its tests skip.
+# By default the files with a few slow tests would start last, and leave the other workers idle.
 test-hub: $(VENV)/.kernels $(VENV)/.groceries
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 3 --dist loadfile $(HUB)
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder $(HUB)
 
 # The TypeScript client's type checker, linter and tests, and whether its committed bundle matches its sources.
 CLIENT := clients/typescript
