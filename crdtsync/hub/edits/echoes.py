@@ -53,6 +53,8 @@ def certain_part(echo: Snapshot, link: Link, record: Record, gap: OpenGap) -> Sn
         written = link.written.get(name)
         if name == EXISTS or name not in link.known or (written is None and "restored" not in gap.kinds):
             return True
+        if 0 < gap.state_time < link.doubted.get(name, NEVER):  # the log has shown the level since the gap
+            return True
         expected = [values.get(name, UNKNOWN) for values in (link.known, link.pending, record.merged.values)]
         return echo[name] in expected or (written is not None and echo[name] == written.stored)
 
