@@ -381,6 +381,18 @@ def test_an_edit_that_is_read_again_brings_back_no_key_that_two_records_have_lef
     assert_copies_have(world, ("3", "p3", 3, None), ("4", "p1", 1, "red"), ("5", "p2", 2, None))
 
 
+@pytest.mark.parametrize("leaving", ["p1", "p4"])
+def test_a_new_row_that_shares_a_key_for_a_moment_overrides_no_edit_of_the_earlier_row(world, leaving):
+    erp, till = world.tables["erp"], world.tables["till"]
+    till.update(till.find(name="p1"), {"price": 50})
+    world.come_to_rest()
+    world.insert(1, transaction="T")
+    erp.update(erp.find(name=leaving), {"id": "4"}, transaction="T")
+    old, new = ("4", "1") if leaving == "p1" else ("1", "4")
+    rows = [(old, "p1", 50, None), ("2", "p2", 2, None), ("3", "p3", 3, None), (new, "p4", 4, None)]
+    assert_copies_have(world, *sorted(rows))
+
+
 def run(world):
     print(world.hazards)
     erp, copies = world.tables["erp"], [world.tables[name] for name in ("branch", "till", "warehouse")]

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Invalid, Reading
-from crdtsync.hub.links.edit import EXISTS, UNKNOWN, Snapshot
+from crdtsync.hub.links.edit import ACCUMULATING, EXISTS, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -77,6 +77,7 @@ class Rest(NamedTuple):
 
     snapshot: Snapshot
     is_newcomer: bool  # the row that stays is the one that came last
+    earlier: Snapshot  # the row that leaves if that is so, and otherwise the one that stays
 
 
 class Overlaps:
@@ -103,6 +104,8 @@ class Overlaps:
         if rest is None:
             return {EXISTS: False}
         self._forget_one(work, record, reading)
+        if not rest.is_newcomer:
+            self.take_back(work, record, rest.earlier)
         if arrival.event.deleted:
             note_survivor(route, record, arrival)
         return rest.snapshot
@@ -112,7 +115,22 @@ class Overlaps:
         if not (earlier := self._earlier(work, record, reading.arrival)):
             return None
         rows, leaving = self._all(work, record, reading, earlier)
-        return Rest(rows[-1], is_newcomer=True) if leaving < len(earlier) else Rest(earlier[-1], is_newcomer=False)
+        is_newcomer = leaving < len(earlier)
+        return Rest(rows[-1], True, rows[leaving]) if is_newcomer else Rest(earlier[-1], False, earlier[-1])
+
+    def take_back(self, work: Work, record: Record, earlier: Snapshot) -> None:
+        """The record stays with its earlier row, so the values of the row that came after it were no edits.
+
+        The earlier ones get their former times back.  As new edits they would beat those of other systems.
+        """
+        link, policies = work.link(record, self._route.link_prefix), self._route.rules.policies
+        for name, value in earlier.items():
+            edit = link.edits.get(name)
+            is_newcomers = edit is not None and edit.value == link.known.get(name) != value == edit.old
+            if edit is not None and is_newcomers and policies.get(name) not in (*ACCUMULATING, "ledger"):
+                link.known[name], link.edits[name] = value, Edit(edit.after, value, value, edit.after)
+                record.touch([name])
+                record.dirty[self._route.link_prefix] = self._route.rules
 
     def keep_newcomer(self, record: Record, old_key: str, snapshot: Snapshot, arrival: Arrival) -> None:
         """Call it before a rename, which is committed earlier than the record of the row that stays under `old_key`."""
