@@ -14,7 +14,7 @@ from crdtsync.devtools.hub_sim.virtual import VirtualTime
 from crdtsync.errors import Closed
 from crdtsync.node.node import Node, TransportFactory
 
-# Rarer than by default, so that a run costs little.  A member counts as absent once its link is cut, whatever these are.
+# Rarer than by default, so that a run costs little.  A member still counts as absent once its link is cut.
 SETTINGS: dict[str, Any] = {
     "checkpoint_interval": 10.0, "collect_interval": 10.0, "pull_interval": 10.0, "heartbeat_interval": 3.0,
     "push_delay": 0.02, "segment_bytes": 8 * 2**20,

@@ -14,7 +14,7 @@ from crdtsync.devtools.hub_sim.scenarios import ROTATION, SCENARIOS
 from crdtsync.devtools.hub_sim.watch import watching
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.devtools.sim.runner import Verdict, undisturbed
-from crdtsync.hub.operations import Rejected, actions, views
+from crdtsync.hub.operations import Rejected, actions, letters, views
 from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.tasks.steps import Steps, Task
 
@@ -121,7 +121,12 @@ def _operate(world: World, scenario: Scenario) -> Steps[None]:
         yield OPERATOR_SECONDS
         if (state := world.state()) is None:
             continue
-        for conflict in list(views.conflict_log(state, status="open")):
+        conflicts = list(views.conflict_log(state, status="open"))
+        if not conflicts and (ids := [each["id"] for each in views.dead_letters(state) if scenario.wants_replay(each)]):
+            world.trace(f"the operator replays {ids}")
+            world.count("dead letters replayed")
+            letters.replay(state, ids, wait=0)
+        for conflict in conflicts:
             if (answer := scenario.answer(conflict)) is not None:
                 world.trace(f"the operator answers {conflict['kind']} {conflict['id']} with {answer}")
                 world.count(f"answer: {conflict['kind']}")

@@ -66,6 +66,10 @@ class Scenario(ABC):
         """The arguments for `operations.actions.resolve`, such as {"side": "erp"}.  None leaves the conflict open."""
         return None
 
+    def wants_replay(self, letter: Mapping[str, Any]) -> bool:
+        """Whether the operator replays a dead letter.  It is asked only while no conflict is open."""
+        return False
+
     @abstractmethod
     def differences(self) -> list[str]:
         """What keeps the systems from their final state.  The run fails if any remain.  It is asked often."""

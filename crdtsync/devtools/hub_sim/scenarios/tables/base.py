@@ -166,6 +166,10 @@ class Tables(Scenario):
         sides = {"deletions": system, "removals": "hub", "existing": "hub", "gap": "hub"}
         return {"side": sides[conflict["kind"]]} if conflict["kind"] in sides else None
 
+    def wants_replay(self, letter: Mapping[str, Any]) -> bool:
+        """After a restore, a source that the operator follows may have given a lost row's key to a new one."""
+        return "was restored" in letter["reason"] and self.layout.directions[letter["system"]] == "in"
+
     def _lost_or_deleted(self, system: str, conflict: Mapping[str, Any]) -> str:
         """The operator keeps the rows unless the application has deleted them all."""
         database, table = self.databases[system], conflict["entity"]

@@ -41,9 +41,10 @@ class OneWay(base.Tables):
         )
         writes = draw_writes(random, layout)
         choices = [(kind, SOURCE) for kind in base.LOG_FAULTS]
-        choices += [("database failover", WAREHOUSE), ("database restore", WAREHOUSE), ("flush", CACHE)]
+        faults = base.draw_faults(random, writes, choices, random.choice([0, 0, 1]))
+        choices = [("database failover", WAREHOUSE), ("database restore", WAREHOUSE), ("flush", CACHE)]
         choices += [("tampering", WAREHOUSE)] * 3 * bool(layout.verify_every)
-        faults = base.draw_faults(random, writes, choices, random.choice([0, 0, 1, 2]))
+        faults += base.draw_faults(random, writes, choices, random.choice([0, 1]))
         return base.draft_of(layout, nodes, writes + faults + base.draw_connection_faults(random, writes, layout))
 
     def carry_out(self, kind: str, arguments: Mapping[str, Any]) -> None:

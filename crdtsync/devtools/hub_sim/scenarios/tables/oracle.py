@@ -105,19 +105,33 @@ class Oracle:
             self._count("field edited in several systems")
         if value == _value_of(edits[-1], column):
             return
-        if not any(value == _value_of(edit, column) for edit in self._possible_winners(tag, column, edits)):
+        if any(value == _value_of(edit, column) for edit in self._edits_of_former_rows(tag, column, edits)):
+            self._count("excused: a new record has an edit of the deleted one under its key")
+        elif any(value == _value_of(edit, column) for edit in self._possible_winners(tag, column, edits)):
+            self._count("excused: another edit won after a gap")
+        else:
             last = f"{_value_of(edits[-1], column)!r} in {edits[-1]}"
             raise Violation(f"lost edit: {column} of {tag} is {value!r}, but its last edit was {last}")
-        self._count("excused: another edit won after a gap")
+
+    def _edits_of_former_rows(self, tag: str, column: str, edits: list[Step]) -> Iterator[Step]:
+        """A row that is inserted under the key of a deleted one is the same record.
+
+        So it gets an edit that another system has made of the former row meanwhile, if that is the latest.
+        """
+        insertion = self.writes(tag)[0]
+        for former in self.steps if not self._layout.local_ids else ():
+            deletion = next((step for step in self.writes(former) if step.after is None), None)
+            if deletion and deletion.time <= insertion.time and _place(deletion) == _place(insertion):
+                yield from (step for step in self.writes(former) if step.alters(column) and step.time > edits[-1].time)
+                yield from self._edits_of_former_rows(former, column, edits) if former != tag else ()
 
     def _possible_winners(self, tag: str, column: str, edits: list[Step]) -> Iterator[Step]:
         """An edit that only verification finds "counts as made then, so it can win against a later edit" elsewhere."""
         for number, edit in enumerate(edits):
             later = [each for each in edits[number + 1 :] if not self._may_be_gone(tag, column, each)]
+            later = [each for each in later if each.time > self._chosen_rows.get(tag, 0) + UNREAD_SECONDS]
             was_missed = edit.missed_at or self._is_forgotten(edit)
             if not later or (was_missed and all(each.system != edit.system for each in later)):
-                yield edit
-            elif later[-1].time < self._chosen_rows.get(tag, 0) + UNREAD_SECONDS:
                 yield edit
 
     def _may_be_gone(self, tag: str, column: str, edit: Step) -> bool:
@@ -148,6 +162,10 @@ class Oracle:
 def _value_of(step: Step, column: str) -> Any:
     row: Row = step.after or {}
     return row.get(column)
+
+
+def _place(step: Step) -> tuple[str, Any]:
+    return step.change.table, (step.after or step.before or {})["id"]
 
 
 def _is_same(one: Step, other: Step, column: str) -> bool:

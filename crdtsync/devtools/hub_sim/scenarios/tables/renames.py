@@ -39,6 +39,7 @@ OVERLAPPING = [  # two rows share a key for a moment, which a deferred constrain
     "a>b a>gone",
     "a>b b>gone c>b a>free",
     "new>a a>free",
+    "new>a new>free",
     "up",
     "new>a up",
 ]
