@@ -12,11 +12,12 @@ from typing import ClassVar
 import pytest
 
 import crdtsync
-from crdtsync.hub import Connector, Event, Result, Unavailable, parse
+from crdtsync.hub import Connector, Event, Page, Result, Unavailable, parse
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.outbound import moves
 from crdtsync.hub.outbound.batches import Batches
 from crdtsync.hub.outbound.delivery import Delivery, FlowParts
@@ -391,6 +392,24 @@ def test_a_new_row_that_shares_a_key_for_a_moment_overrides_no_edit_of_the_earli
     old, new = ("4", "1") if leaving == "p1" else ("1", "4")
     rows = [(old, "p1", 50, None), ("2", "p2", 2, None), ("3", "p3", 3, None), (new, "p4", 4, None)]
     assert_copies_have(world, *sorted(rows))
+
+
+def test_a_transaction_stays_open_if_a_commit_fails_after_its_change_of_key(world, monkeypatch):
+    erp, commit = world.tables["erp"], Committer.commit
+    erp.update(erp.find(name="p1"), {"id": "4"}, transaction="T")
+    erp.update(erp.find(name="p2"), {"price": 20}, transaction="T")
+
+    def failing_at_the_position(committer, work, **keywords):
+        if "position" in work.late:
+            raise Unavailable("The disk is full.")
+        commit(committer, work, **keywords)
+
+    monkeypatch.setattr(Committer, "commit", failing_at_the_position)
+    transactions = WholeTransactions(world.pipeline, "erp", world.intakes["erp"])
+    with pytest.raises(Unavailable):
+        transactions.apply(Page(erp.log[erp.read :]), Origin("stream", world.clock.tick()), {"position": 1})
+    assert world.node.get("item:4")
+    assert world.pipeline.boundaries.stored("erp") is not None
 
 
 def run(world):

@@ -44,7 +44,7 @@ class WholeTransactions:
             self._boundaries.begin(self._system)
             if events:
                 self._reached = events[-1].version
-                if self._has_reached_its_end() and (not ends or len(events) > ONE_BATCH_EVENTS):
+                if self._has_reached_its_end() and not (ends and _is_one_batch(events)):
                     self._span = self._boundaries.keep_open(self._system, self._reached)
             try:
                 self._intake.apply(events, origin, rows)
@@ -63,6 +63,11 @@ class WholeTransactions:
     def _end(self) -> None:
         self._boundaries.end(self._system, was_kept=self._span is not None)
         self._span = None
+
+
+def _is_one_batch(events: list[Event]) -> bool:
+    """A change of key commits the events before it."""
+    return len(events) <= ONE_BATCH_EVENTS and not any(event.previous for event in events)
 
 
 def _whole_part(events: list[Event]) -> int:
