@@ -10,12 +10,12 @@ from typing import Any
 import msgspec
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario, Violation
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
 from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows
 from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, SOURCE, Layout
-from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Oracle
+from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub.operations import status, views
@@ -73,7 +73,7 @@ class Tables(Scenario):
         self.cache, self.feed = Cache(world.network), Queue(world.network)
         self.servers = {**self.databases, CACHE: self.cache, FEED: self.feed}
         self.unfinished = 0  # actions that wait for a lock, and faults that have yet to end
-        self._chosen_rows: dict[str, float] = {}  # by tag, when the operator last chose one system's row
+        self._decisions = Decisions()
         for name, server in self.servers.items():
             world.network[name], server.page_rows = server, layout.page_rows
         for name in [SOURCE, *(layout.systems("both")[1:] if layout.is_prefilled else ())]:
@@ -180,7 +180,7 @@ class Tables(Scenario):
         deleted &= {row["tag"] for other in self.databases.values() for row in other.rows(table)}
         if len(deleted) >= conflict["effects"][0]["rows"]:
             return system
-        self._chosen_rows |= dict.fromkeys(deleted, self.world.clock.time())
+        self._decisions.rows |= dict.fromkeys(deleted, self.world.clock.time())
         return "hub"
 
     def _choose_row(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
@@ -190,20 +190,26 @@ class Tables(Scenario):
         system = conflict["sides"][0]["system"]
         for row in self.databases[system].rows(conflict["entity"]):
             if str(row["id"]) == conflict["key"]:
-                self._chosen_rows[row["tag"]] = self.world.clock.time()
+                self._decisions.rows[row["tag"]] = self.world.clock.time()
         return {"side": system}
 
     def _later_side(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """For two edits of a field that a restored hub cannot order."""
-        times = {
-            side["system"]: change.time
+        """For two edits of a field that the hub cannot order."""
+        column = conflict["field"]
+        edits = [
+            (change.time, side["system"], change.after["tag"], side["value"])
             for side in conflict["sides"]
             if side["system"] in self.databases
             for change in self.databases[side["system"]].journal
-            if change.by == "application" and change.after and change.after.get(conflict["field"]) == side["value"]
-            if not change.before or change.before[conflict["field"]] != side["value"]
-        }
-        return {"side": max(times, key=times.__getitem__)} if times else None
+            if change.by == "application" and change.after and change.after.get(column) == side["value"]
+            if not change.before or change.before[column] != side["value"]
+        ]
+        if not edits:
+            return {"side": conflict["sides"][-1]["system"]}
+        time, system, _, value = max(edits)
+        for row in {edit[2] for edit in edits if edit[0] == time}:  # a transaction gives several rows one value
+            self._decisions.values[row, column, value] = self.world.clock.time()
+        return {"side": system}
 
     # -- checks
 
@@ -252,11 +258,15 @@ class Tables(Scenario):
         return letters or [f"the status says: {problem}" for problem in status.status(state)["problems"]]
 
     def check(self) -> None:
-        oracle = Oracle(self.layout, self.databases, self.agreed_rows(), self.world, self._chosen_rows)
-        for tag in list(oracle.steps):
-            if self.is_ordinary(tag):
+        oracle = Oracle(self.layout, self.databases, self.agreed_rows(), self.world, self._decisions)
+        for tag in filter(self.is_ordinary, list(oracle.steps)):
+            try:
                 oracle.check_row(tag)
                 oracle.check_notes(tag)
+            except Violation:
+                for step in oracle.steps[tag]:
+                    self.world.trace(f"history: {step}, by the {step.by} ({step.change.cause}): {step.after}")
+                raise
 
     def is_ordinary(self, tag: str) -> bool:
         """A subclass has checks of its own for the other rows."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 from crdtsync.devtools.hub_sim.scenario import Violation
@@ -14,6 +15,14 @@ from crdtsync.devtools.hub_sim.world import World
 UNREAD_SECONDS = 3  # for which a change may have waited in its log when the hub was backed up, as after an outage
 
 
+@dataclass
+class Decisions:
+    """When the operator has given up other edits.  The hub acts on that within `UNREAD_SECONDS`."""
+
+    rows: dict[str, float] = field(default_factory=dict)  # by tag: in favour of one system's row
+    values: dict[tuple[str, str, Any], float] = field(default_factory=dict)  # by tag, column and the chosen value
+
+
 class Oracle:
     """For the end of a run, when all systems agree."""
 
@@ -23,10 +32,9 @@ class Oracle:
         databases: Mapping[str, Database],
         agreed: Mapping[str, list[Row]],
         world: World,
-        chosen_rows: Mapping[str, float],
+        decisions: Decisions,
     ) -> None:
-        """`chosen_rows` says when the operator chose one system's row, and so gave up the others' edits."""
-        self._layout, self._agreed, self._count, self._chosen_rows = layout, agreed, world.count, chosen_rows
+        self._layout, self._agreed, self._count, self._decisions = layout, agreed, world.count, decisions
         self._hub_restores = [fault for fault in world.node_faults if fault.kind == "hub restore"]
         self._sources = layout.systems("in", "both")
         self.steps = steps_by_tag(databases)
@@ -93,9 +101,16 @@ class Oracle:
             self._count("excused: a deleted row was kept")
 
     def _may_return(self, tag: str) -> bool:
-        """Whether the operator has kept it, or a restored hub cannot know that the deleted row was this one."""
-        copies = (step for step in self.steps[tag] if step.by == "hub" and step.before is None)
-        return tag in self._chosen_rows or (not self._layout.local_ids and any(map(self._is_forgotten, copies)))
+        """Whether the operator has kept it, or a restored hub cannot know that the deleted row was this one.
+
+        Or the hub has written over a deletion that it had not read, and the log was lost before the echo of that.
+        """
+        copies = [step for step in self.steps[tag] if step.by == "hub" and step.before is None]
+        for deletion in (step for step in self.writes(tag) if step.after is None):
+            there = (each for each in copies if each.system == deletion.system)
+            if any(deletion.time < each.time < (each.missed_at or 0) for each in there):
+                return True
+        return tag in self._decisions.rows or (not self._layout.local_ids and any(map(self._is_forgotten, copies)))
 
     # -- values
 
@@ -105,7 +120,9 @@ class Oracle:
             self._count("field edited in several systems")
         if value == _value_of(edits[-1], column):
             return
-        if any(value == _value_of(edit, column) for edit in self._edits_of_former_rows(tag, column, edits)):
+        if edits[-1].time < self._decisions.values.get((tag, column, value), 0) + UNREAD_SECONDS:
+            self._count("excused: the operator chose a value before the hub had read a later one")
+        elif any(value == _value_of(edit, column) for edit in self._edits_of_former_rows(tag, column, edits)):
             self._count("excused: a new record has an edit of the deleted one under its key")
         elif any(value == _value_of(edit, column) for edit in self._possible_winners(tag, column, edits)):
             self._count("excused: another edit won after a gap")
@@ -129,7 +146,7 @@ class Oracle:
         """An edit that only verification finds "counts as made then, so it can win against a later edit" elsewhere."""
         for number, edit in enumerate(edits):
             later = [each for each in edits[number + 1 :] if not self._may_be_gone(tag, column, each)]
-            later = [each for each in later if each.time > self._chosen_rows.get(tag, 0) + UNREAD_SECONDS]
+            later = [each for each in later if each.time > self._decisions.rows.get(tag, 0) + UNREAD_SECONDS]
             was_missed = edit.missed_at or self._is_forgotten(edit)
             if not later or (was_missed and all(each.system != edit.system for each in later)):
                 yield edit
