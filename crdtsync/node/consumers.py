@@ -81,7 +81,7 @@ class FeedReader:
         self._scan: LogScan | KeyScan | None = None  # None: the next scan starts at `position`
         self._ahead: PositionAhead | None = None  # None: the starting position has not been looked at yet
         self.more = False  # the last `read` stopped early in a long run of other keys' changes
-        self._listening = self._delivering = False
+        self._listening = self._delivering = self._reading = False
         self._quiet = False  # no key under the prefix has changed since the last log scan began
         self._skipped, self._saved_at = 0, local.clock.monotonic()  # other keys' events since the last batch or commit
         self.ignored: deque[Span] = deque(maxlen=IGNORED_MAX)  # guarded by the store's lock
@@ -117,11 +117,22 @@ class FeedReader:
             with self._store.lock:
                 self._notifier.subscribe(self._prefix, note)
                 self._listening, self._quiet = True, False
+                self._notifier.followers[self.options[:2]] = self.has_nothing_after
             yield
         finally:
             with self._store.lock:
                 self._listening = self._quiet = False
+                self._notifier.followers.pop(self.options[:2], None)
             self._notifier.unsubscribe(self._prefix, note)
+
+    def has_nothing_after(self, stored: Cursor) -> bool:
+        """Return whether it knows without a scan that no change follows a committed cursor. Any thread may ask."""
+        with self._store.lock:
+            if not (self._quiet and not self._reading and isinstance(self._scan, LogScan) and self._scan.done):
+                return False
+            delivered = self._delivered
+        clocks = (position_of(self._local, self.options.bucket, each) for each in (stored, delivered))
+        return stored.resume is None and stored.prefix == self.options.prefix and covers(*clocks)
 
     def _ignores_last_write(self) -> bool:
         """Return whether the bucket's latest local event is ignored. The caller holds the store lock."""
@@ -140,7 +151,7 @@ class FeedReader:
         """
         self._local.check()
         self._store.core.check_not_reentrant()
-        before, self.more = self.position, False
+        before, self.more, self._reading = self.position, False, True
         try:
             self._local.holdings.check_read(self.options.bucket)
             try:
@@ -163,6 +174,7 @@ class FeedReader:
             self._delivered, self._skipped = batch.cursor, 0
             if batch.snapshot_start:
                 self._ahead = PositionAhead(self._local, {})
+        self._reading = False
         return batch
 
     def _check_start(self) -> None:
@@ -458,18 +470,20 @@ def list_consumers(
             for rowkey, image in rows:
                 if (position := cursor.read(image)) is not None:
                     age = max(store.core.now_ms() - ms_of_stamp(row_latest(image)[0]), 0) / 1000
-                    lag = _lag(local, each, position, LAG_STEPS if count else 0)
-                    found.append(ConsumerInfo(each, cursor.name_of(rowkey), position.prefix, *lag, age))
+                    lag = _lag(local, each, found_name := cursor.name_of(rowkey), position, LAG_STEPS if count else 0)
+                    found.append(ConsumerInfo(each, found_name, position.prefix, *lag, age))
     return found
 
 
-def _lag(local: LocalReplica, bucket: str, position: Cursor, steps: int) -> tuple[str, int, bool]:
+def _lag(local: LocalReplica, bucket: str, name: str, position: Cursor, steps: int) -> tuple[str, int, bool]:
     """Return a consumer's state, its lag, and whether the lag is exact."""
     store, lag = local.store, 0
     state = "streaming" if position.resume is None else "snapshot"
     after: Clock = {}
     try:
         after = position_of(local, bucket, position)
+        if (has_nothing_after := local.notifier.followers.get((bucket, name))) and has_nothing_after(position):
+            return state, 0, True
         with store.lock:
             scan = LogScan(store, bucket, position.prefix.encode(), False, after, LAG_STEPS * WINDOW)
         for _ in range(steps):

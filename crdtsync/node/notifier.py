@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 from crdtsync.kernels import PrefixFilter
 
 if TYPE_CHECKING:
+    from crdtsync.datatypes.cursor import Cursor
     from crdtsync.storage.store import Store
 
 Listener = Callable[[str, list[bytes], bool], None]  # bucket, changed row keys, whether the change is local
@@ -39,6 +40,8 @@ class ChangeNotifier:
         self._subscribers: dict[bytes, dict[Listener, None]] = {}  # by prefix
         self._filter = PrefixFilter()
         self.watchers: list[OpenWatcher] = []
+        # By bucket and name, for each consumer that listens: whether it knows that no change follows a cursor.
+        self.followers: dict[tuple[str, str], Callable[[Cursor], bool]] = {}
         self.closed = False
 
     def listen(self, listener: Listener) -> None:

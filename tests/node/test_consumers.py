@@ -365,3 +365,22 @@ def test_a_consumer_ignores_only_ended_batches_of_its_node_and_bucket(open_node:
     for wrong in (batch, foreign):
         with pytest.raises(ConsumerMisuse, match="own node and bucket"):
             consumer.ignore(wrong)
+
+
+def test_a_consumer_that_listens_is_told_of_changes_and_its_lag_needs_no_scan(monkeypatch):
+    with crdtsync.open(None) as node, node.consumer("reader", "mine:") as consumer:
+        calls = []
+        consumer.listen(lambda: calls.append(True))
+        while consumer.next(timeout=0) is not None:
+            consumer.commit()
+        node.set_many([f"other:{number}" for number in range(100)], range(100))
+        assert not calls and consumer.caught_up
+        with monkeypatch.context() as patch:
+            patch.setattr(consumers.LogScan, "fill", pytest.fail)
+            assert consumer.lag() == 0
+        node.set_many(["mine:1"], [1])
+        assert calls and not consumer.caught_up and consumer.lag() == 1
+        assert len(consumer.next(timeout=0)) == 1 and consumer.next(timeout=0) is None
+        assert consumer.lag() == 1
+        consumer.commit()
+        assert consumer.lag() == 0

@@ -23,7 +23,8 @@ class Gatekeeper:
             name: preview.Preview(pipeline, pipeline.routes[name], can_list=name in source.verified)
             for name in self._gaps.unread
         }
-        self.worker = Worker(pipeline, f"gate/{system}", self._run, system, lane=f"care/{system}")
+        lane = "" if self._previews else f"care/{system}"  # a preview reads a whole table in one step
+        self.worker = Worker(pipeline, f"gate/{system}", self._run, system, lane=lane)
         self.is_needed = bool(self._reviews or self._previews)
         self._lapse_outdated(system)
 

@@ -127,7 +127,9 @@ class ChangedRows:
             pipeline.committer.flow_followers[flow.entity][flow.name] = self._follower
 
     def take(self) -> Keys | None:
-        if not self._keys and not self._read():
+        if self._keys:
+            self._follower.news.set()  # since the consumer is not read now
+        elif not self._read():
             return None
         keys = [self._keys.popleft() for _ in range(min(len(self._keys), self._flow.batch_size))]
         return Keys(keys, self._more or bool(self._keys or self._follower.handed))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass, field
 
 from crdtsync.hub.connector import Connector, Result
@@ -100,6 +100,7 @@ class Batch:
 class Batches:
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
+        self.lock: AbstractContextManager[None] = nullcontext()  # under which the loop finds what is due
 
     def also_waiting(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
         """The flows that have to wait because of others."""
@@ -110,7 +111,10 @@ class Batches:
         return with_news
 
     def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
-        """Fill in the changes that are due.  Returns the flows that have to move rows first, and perhaps the pieces."""
+        """Fill in the changes that are due.
+
+        Returns the flows that have to move rows first, and the pieces if it has formed them already under the lock.
+        """
         for delivery, due in dues.items() if takes_changes else ():
             delivery.dues.take_changes(due, 0)
         return [delivery for delivery, due in dues.items() if delivery.notice_renames(due)], None

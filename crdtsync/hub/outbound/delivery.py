@@ -112,15 +112,16 @@ class Delivery:
             self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
         self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in parts.source.surveyed)
         self._spans = _spans_of(pipeline, route)
-        self._has_noted_first_copy = self._is_moving = self._has_places = False
+        self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
 
     # -- before and after a turn
 
-    def survey(self) -> None:
-        """Go on noting the rows that the target has, if it is new to the hub."""
+    def survey(self) -> bool:
+        """Go on noting the rows that the target has, if it is new to the hub.  Returns whether that is done."""
         with self._blamed():
             self._surveyor.advance(lambda: self.worker.connector)
+        return self._surveyor.is_done
 
     def may_write(self) -> bool:
         return self._surveyor.is_done and not any(holds() for holds in self._parts.holds)
@@ -134,14 +135,16 @@ class Delivery:
         self._pipeline.backpressure.note_idle([self.flow.name])
         self.dues.close()
 
-    def begin_turn(self, due: Due) -> Steps[None]:
-        has_chores = False
+    def do_chores(self) -> Steps[None]:
+        self._has_chores = False
         for chore in self._parts.chores:
             with self._blamed():
-                has_chores |= yield from chore()
+                self._has_chores |= yield from chore()
+
+    def begin_turn(self) -> Due:
         self.news.clear()
-        self.dues.take_requests(due)
-        due.has_more |= has_chores
+        self.dues.take_requests(due := Due())
+        return due
 
     def end_turn(self, due: Due, asked: float) -> None:
         """All of `due`, which was taken after the time `asked`, is delivered."""
@@ -157,7 +160,7 @@ class Delivery:
         if self.first_copy.is_done and not self._has_noted_first_copy:
             self._surveyor.note_delivered()
             self._has_noted_first_copy = True
-        due.has_more |= self._is_moving
+        due.has_more |= self._is_moving or self._has_chores
         self.is_unfinished = due.has_more or not due.is_all or self._has_places or self.failures.may_be_cured
 
     # -- renames

@@ -10,6 +10,7 @@ Any other flow has a loop of its own.  Those of one tier share a few threads.
 from __future__ import annotations
 
 import math
+import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -41,6 +42,7 @@ from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.tasks.worker import WAKE, Worker
 
 LANES_MAX = 4  # for the loops of one system and tier
+APART_LANES = 2  # for the flows of one system that are set apart
 FAILURES_MAX = 3  # of one flow in a row; fewer may be a deadlock or a lost connection
 SLOW_SECONDS = 5.0  # a failure that took so long, as on a locked table, sets the flow apart at once
 BLAMED_PAUSE_MAX = 1.0  # s for which the others wait with a flow that has failed
@@ -108,9 +110,9 @@ class OutboundFlows:
         else:
             shared = _SharedLoop(self._pipeline, flows, partial(self._loop, is_joint=is_joint))
             self.workers.append(worker := shared.worker)
-            for each in flows:
+            for number, each in enumerate(flows):
                 self._jobs[each.flow.name] = partial(shared.run_apart, each, self._loop(each.worker, [each]))
-                each.worker.lane = f"out/{self._system}/apart"
+                each.worker.lane = f"out/{self._system}/apart/{number % APART_LANES}"
         if not is_joint:  # which blocks while it waits for a round
             self._lanes[first.flow.tier] += 1
             worker.lane = f"out/{self._system}/{first.flow.tier}/{self._lanes[first.flow.tier] % LANES_MAX}"
@@ -142,7 +144,7 @@ class _SharedLoop:
         self._loop = loop_for(self.worker, flows)
         self._flows, self._together = {each.flow.name: each for each in flows}, flows
         self._apart = {each: Signal() for each in flows}  # set while it is
-        self._blamed = Counter[str]()
+        self._blamed, self._lock = Counter[str](), threading.Lock()
         for each in flows:
             each.worker.lender = self.worker
 
@@ -161,8 +163,9 @@ class _SharedLoop:
         return self._together
 
     def _note_apart(self, delivery: Delivery, *, is_apart: bool) -> None:
-        delivery.worker.lender = None if is_apart else self.worker
-        self._together = [each for each in self._flows.values() if each.worker.lender is not None]
+        with self._lock:
+            delivery.worker.lender = None if is_apart else self.worker
+            self._together = [each for each in self._flows.values() if each.worker.lender is not None]
         if is_apart:
             delivery.was_left_out = True
             self._apart[delivery].set()

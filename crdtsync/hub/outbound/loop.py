@@ -4,8 +4,10 @@ Each *turn* finds what is due, and then plans, writes and confirms that piece by
 or a dead letter.  Only then do the flows' positions advance, so a target that is down loses nothing.
 
 Two strategies vary.  A flow's `DueSource` says what is due, and the loop's `Batches` what is written together.  A turn
-takes only the flows that have news, so its cost does not grow with the number of tables.  Now and then a *review* looks
-at all of them.
+takes only the flows that have *news*, a change or a request, so its cost does not grow with the number of tables.  Now
+and then a *review* looks at all of them.
+
+A turn is divided into *pieces* of keys.  Each attempt to write a piece is a *batch*, which has a *part* for each flow.
 """
 
 from __future__ import annotations
@@ -18,7 +20,6 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs.boundaries import OPEN
 from crdtsync.hub.outbound.batches import Batch, Batches, Dues, Piece
 from crdtsync.hub.outbound.delivery import Delivery, Interrupted, Postponed
-from crdtsync.hub.outbound.dues import Due
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.feeds import Changes, refresh_seconds
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
@@ -37,6 +38,7 @@ class DeliveryLoop:
         self._news = Signal()
         self._next_review = self._next_batch = 0.0
         self.active: list[Delivery] = []  # the flows that may write, as of the last review.  They are open
+        self._candidates: Sequence[Delivery] = ()
         self.turn_began = 0.0
 
     def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
@@ -52,13 +54,13 @@ class DeliveryLoop:
                     yield from self._give_way()
                     self._news.clear()
                     spans.take()
-                    if pauses.take():
-                        self._next_review = 0
+                    if pauses.take() or flows != self._candidates:
+                        self._candidates, self._next_review = flows, 0
                     self.turn_began = self._clock.monotonic()
                     is_busy = yield from self.turn(flows)
                     if self._worker.state == "paused":
                         return
-                    yield 0 if is_busy else self._rest()
+                    yield from [0] if is_busy else self._rest()
         finally:
             for delivery in self.active:
                 delivery.close()
@@ -67,31 +69,37 @@ class DeliveryLoop:
         if "critical" not in self._tiers:
             yield from self._worker.yield_to_critical()
 
-    def _rest(self) -> float | Wait:
-        now = self._clock.monotonic()
-        if now < self._next_batch:  # a change would make no difference
-            return min(self._next_batch, self._next_review) - now
-        is_unfinished = any(each.is_unfinished for each in self.active)
-        return Wait(self._news, min(self._next_review - now, WAKE if is_unfinished else self._review_seconds))
+    def _rest(self) -> Steps[None]:
+        seconds, next_batch = self._next_review - self._clock.monotonic(), self._next_batch - self._clock.monotonic()
+        if next_batch > 0:  # only an operator's request would make a difference
+            yield min(WAKE / 2, next_batch)
+            seconds = min(seconds, next_batch) - WAKE / 2
+        elif any(each.is_unfinished for each in self.active):
+            seconds = min(seconds, WAKE)
+        yield Wait(self._news, seconds)
 
     def turn(self, candidates: Sequence[Delivery]) -> Steps[bool]:
         """Deliver what is due in those of the flows that may write.  Returns whether to go on at once."""
         if self._clock.monotonic() < self._next_review:
-            with_news = [each for each in self.active if each.news.is_set or each.is_unfinished]
-            flows = self._batches.taking_part(self.active, with_news) if with_news else []
-            if all(each.may_write() for each in flows):
-                return (yield from self._deliver_due(flows))
+            return (yield from self._deliver_due(self._with_news))
         self._review(candidates)
-        return (yield from self._deliver_due(self._batches.taking_part(self.active, self.active)))
+        return (yield from self._deliver_due(lambda: self._batches.taking_part(self.active, self.active)))
+
+    def _with_news(self) -> Sequence[Delivery]:
+        """The flows of a turn between two reviews.  None, if one of them has to wait now: that calls for a review."""
+        with_news = [each for each in self.active if each.news.is_set or each.is_unfinished]
+        flows = self._batches.taking_part(self.active, with_news)
+        if all(each.may_write() for each in flows):
+            return flows
+        self._next_review = 0
+        return []
 
     def _review(self, candidates: Sequence[Delivery]) -> None:
         """Decide which flows may write."""
         # One read, so that flows which are paused together do not part.
         pauses = self._pipeline.state.rows.packed(state.PAUSED, [each.flow.name for each in candidates])
         paused = {each for each, pause in zip(candidates, pauses, strict=True) if pause is not None}
-        for each in candidates:
-            if each not in paused:
-                each.survey()
+        surveys = [each.survey() for each in candidates if each not in paused]
         held = {each for each in candidates if not each.may_write()}
         held |= self._batches.also_waiting(candidates, held, paused)
         opened, active = set(self.active), [each for each in candidates if each not in held and each not in paused]
@@ -105,16 +113,22 @@ class DeliveryLoop:
             if each not in opened:
                 each.open(self._news)
         is_waiting = bool(held - paused) or not all(each.first_copy.is_done for each in active)
-        self._next_review = self._clock.monotonic() + self._review_seconds / (WAITING_REVIEWS if is_waiting else 1)
+        rest = self._review_seconds / (WAITING_REVIEWS if is_waiting else 1)
+        self._next_review = self._clock.monotonic() + (rest if all(surveys) else 0)
 
-    def _deliver_due(self, flows: Sequence[Delivery]) -> Steps[bool]:
-        if not flows:
+    def _deliver_due(self, choose: Callable[[], Sequence[Delivery]]) -> Steps[bool]:
+        if not (flows := choose()):
             return False
+        for delivery in flows:
+            yield from delivery.do_chores()
         asked, takes_changes = self._clock.time(), self._clock.monotonic() >= self._next_batch
-        dues = {each: Due() for each in flows}
-        for delivery, due in dues.items():
-            yield from delivery.begin_turn(due)
-        renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
+        with self._batches.lock:
+            # Again, since a transaction that was committed meanwhile may concern further flows.
+            if not (
+                dues := {each: each.begin_turn() for each in (flows if len(flows) == len(self.active) else choose())}
+            ):
+                return False
+            renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
         self._note_found(dues)
         for delivery in renaming:
             yield from delivery.move_rows(dues[delivery])
@@ -136,7 +150,7 @@ class DeliveryLoop:
 
     def _note_found(self, dues: Dues) -> None:
         """Other work stands back for the critical flows that have a backlog."""
-        if "critical" in self._tiers and not self._worker.failures and any(due.has_more for due in dues.values()):
+        if "critical" in self._tiers and not self._worker.failures and _has_backlog(dues):
             critical = (each.flow for each in dues if each.flow.tier == "critical")
             self._pipeline.backpressure.note_behind(flow.name for flow in critical if not flow.rate)
 
@@ -146,7 +160,7 @@ class DeliveryLoop:
             delivery.end_turn(due, asked)
             if delivery.worker.failures:
                 delivery.worker.succeeded()
-        if "critical" in self._tiers and not any(due.has_more for due in dues.values()):
+        if "critical" in self._tiers and not _has_backlog(dues):
             self._pipeline.backpressure.note_idle(each.flow.name for each in self.active)
 
     def _deliver(self, dues: Dues, piece: Piece) -> Steps[None]:
@@ -207,3 +221,8 @@ class DeliveryLoop:
     def _go_on(self, flows: Iterable[Delivery]) -> None:
         if self._worker.stopping or any(each.worker.paused or not each.may_write() for each in flows):
             raise Interrupted
+
+
+def _has_backlog(dues: Dues) -> bool:
+    """Of changes.  Requests do not count."""
+    return any(due.has_more and not due.is_all for due in dues.values())

@@ -65,8 +65,7 @@ def workers(pipeline: Pipeline, exchange: Exchange | None, budget: Budget) -> li
         if pipeline.config.entities[entity].sql:
             from crdtsync.hub.derived.deriver import derive  # only a hub that has one loads the query's modules
 
-            job, lane = partial(derive, pipeline, exchange, entity, budget), "" if exchange else "derived"
-            found.append(Worker(pipeline, f"derived/{entity}", job, lane=lane))  # a call to a partition blocks its lane
+            found.append(Worker(pipeline, f"derived/{entity}", partial(derive, pipeline, exchange, entity, budget)))
     if exchange is not None and pipeline.config.partition is not None:
         found += _outlets(pipeline, exchange)
     return found

@@ -18,7 +18,7 @@ from crdtsync.hub.records.work import Work
 
 
 class LevelWrites:
-    """Only the flow's own thread uses it."""
+    """Only the flow's loop uses it."""
 
     def __init__(self, route: Route) -> None:
         self._route, self.accounts = route, Accounts(route)

@@ -49,7 +49,7 @@ Row = dict[str, Any]
 
 
 class Judge:
-    """For one two-way flow.  Only the flow's own thread uses it, between batches."""
+    """For one two-way flow.  Only the flow's loop uses it, between batches."""
 
     def __init__(self, pipeline: Pipeline, route: Route, levels: LevelWrites, source: Source) -> None:
         self._pipeline, self._route, self._flow, self._source = pipeline, route, route.flow, source

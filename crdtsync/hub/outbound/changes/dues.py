@@ -101,7 +101,7 @@ class DueChanges:
         """A request is answered only after the changes that came before it."""
         assert self._opened is not None
         queue, appends = self._opened
-        appends.take()
+        self._log_has_more |= bool(appends.take()) and not self._requests
         if not self._requests:
             self._requests = queue.take(self._flow.batch_size)
             self._log_has_more |= bool(self._requests)

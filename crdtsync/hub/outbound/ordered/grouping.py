@@ -28,6 +28,7 @@ class Grouping(Batches):
     def __init__(self, pipeline: Pipeline, worker: Worker, system: Sequence[Delivery], compounds: Compounds) -> None:
         """`worker` runs the loop, and `system` has all flows into the database."""
         super().__init__(pipeline)
+        self.lock = pipeline.lock
         self._clock, self._worker, self._system, self._compounds = pipeline.clock, worker, system, compounds
         self.finder, self._retries = Finder(pipeline), Retries(pipeline.clock)
         self._tables: Tables | None = None
@@ -115,17 +116,16 @@ class Grouping(Batches):
     # -- delivering
 
     def find(self, dues: Dues, *, takes_changes: bool) -> tuple[list[Delivery], list[Piece] | None]:
-        with self._pipeline.lock:
-            if takes_changes:
-                self.finder.find(dues)
-            else:
-                self.finder.stay(dues)
-            if renaming := [each for each, due in dues.items() if each.notice_renames(due)]:
-                return renaming, None
-            pieces = list(self.pieces(dues))
-            if len(pieces) == 1:
-                self._begin(dues, pieces[0])
-            return [], pieces
+        if takes_changes:
+            self.finder.find(dues)
+        else:
+            self.finder.stay(dues)
+        if renaming := [each for each, due in dues.items() if each.notice_renames(due)]:
+            return renaming, None
+        pieces = list(self.pieces(dues))
+        if len(pieces) == 1:
+            self._begin(dues, pieces[0])
+        return [], pieces
 
     def _begin(self, dues: Dues, piece: Piece) -> None:
         """Read the records while the lock still holds them as they were when they were found due."""

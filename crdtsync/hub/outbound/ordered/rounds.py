@@ -39,7 +39,7 @@ class RoundLoop(DeliveryLoop):
         try:
             if flows := [each for each in self.active if each.flow.name in round.flows]:
                 self._go_on(flows)
-                yield from self._deliver_due(self._batches.taking_part(flows, flows))
+                yield from self._deliver_due(lambda: self._batches.taking_part(flows, flows))
             round.leave()
         finally:
             round.leave("fail")
