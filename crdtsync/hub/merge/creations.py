@@ -63,7 +63,7 @@ class Creations:
     def review(self, work: Work, record: Record, *, has_remote_edits: bool) -> dict[str, Any] | None:
         """Open, update or close the conflict.  Returns the values that the record must get in spite of its edits."""
         is_open = bool(record.merged.open_conflict(WHOLE_RECORD))
-        is_news = has_remote_edits or record.inserted or EXISTS in (record.edited or ())
+        is_news = has_remote_edits or record.inserted or record.edited is None or EXISTS in record.edited
         if not (is_open or (self._matter and is_news)):
             return None
         creators = self._creators(work, record)
