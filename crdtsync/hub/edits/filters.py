@@ -15,13 +15,17 @@ from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
 
 
+def columns_of(where: str) -> set[str]:
+    """Those that a condition is known to read."""
+    return set() if not where or expressions.FUNCTION.fullmatch(where) else expressions.roots(where)
+
+
 class Filter:
     """Of one flow."""
 
     def __init__(self, route: Route, *, lists_records: bool) -> None:
-        where = route.flow.where
         self._route, self._flow, self.lists_records = route, route.flow, lists_records
-        self._columns = set() if not where or expressions.FUNCTION.fullmatch(where) else expressions.roots(where)
+        self._columns = columns_of(route.flow.where)
 
     def is_stranger(self, work: Work, reading: Reading) -> bool:
         """A quick test for a row that does not match, and of which the hub has no trace."""

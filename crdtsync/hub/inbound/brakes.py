@@ -14,11 +14,12 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.edits.filters import columns_of
 from crdtsync.hub.gate import allowances
 from crdtsync.hub.gate.policy import BRAKE_ROWS_MIN, Harm, judge
 from crdtsync.hub.ids.translator import connect
-from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.store import state
+from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.records.work import Work
 
 WINDOW_SECONDS = 60
 RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
@@ -42,7 +43,7 @@ class Brake:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         flow = self.flow = route.flow
         self._config, self._store, self._fingerprint = pipeline.config, pipeline.state, route.fingerprint
-        self._mapper = route.mapper
+        self._mapper, self._link_prefix, self._columns = route.mapper, route.link_prefix, columns_of(flow.where)
         self._partitions = route.share.partitions if route.share else 1
         readers = [each for each in pipeline.config.flows_about(flow.entity) if each.inbound]
         has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
@@ -74,8 +75,9 @@ class Brake:
         """Whether a row leaves the flow's `where`, so that the targets would delete it."""
         with suppress(Invalid):
             if self.flow.deletes and not self._mapper.matches(event.data) and (key := self._mapper.key(event.data)):
-                (row,) = self._store.rows.packed(state.merged_prefix(self.flow.entity), [key])
-                return read_published(row).exists
+                work = Work(self._store)
+                link = work.link(work.record(self.flow.entity, key), self._link_prefix)
+                return bool(link.known.get(EXISTS)) and link.outside is None and self._columns <= event.data.keys()
         return False
 
     def weigh(self, events: list[Event]) -> str:

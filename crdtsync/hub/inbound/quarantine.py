@@ -18,6 +18,7 @@ from crdtsync.hub.store import state
 log = logging.getLogger("crdtsync.hub")
 
 WARNINGS_PER_MINUTE = 20
+RECOUNT_SECONDS = 60.0
 KEPT_BY_DRY_RUN = "The flow is a dry run without a backfill. Turn `dry_run` off and replay the event."
 
 
@@ -32,6 +33,7 @@ class Quarantine:
         self._id = letter_prefix(system)
         self._most = pipeline.config.hub.quarantine_max
         self._count = self._most  # an upper bound, which `check_room` corrects
+        self._counted_at = 0.0
         self._minute = self._warnings = 0
         # The dry runs whose events no backfill would make up for.
         self._dry_runs = [flow for flow in pipeline.config.flows_of(system) if flow.inbound and flow.dry_run]
@@ -41,7 +43,9 @@ class Quarantine:
 
     def check_room(self) -> None:
         """Raises Unavailable while the quarantine is full.  The system's events then wait where they are."""
-        if self._count >= self._most:
+        now = self._pipeline.clock.monotonic()
+        if self._count >= self._most or (self._dry_runs and now > self._counted_at + RECOUNT_SECONDS):
+            self._counted_at = now
             self._count = sum(1 for _ in self._pipeline.state.bucket.keys(state.DEAD_LETTERS + self._id))
         if self._count >= self._most:
             raise Unavailable(
@@ -57,7 +61,7 @@ class Quarantine:
         for summary in summaries:
             for finding in summary.by_flow() if self._dry_runs else ():
                 if finding.flow in self._dry_runs and finding.outcome in ("dry_run", "unchanged"):
-                    self._add(work, finding.flow, summary.arrival, Invalid(KEPT_BY_DRY_RUN))
+                    self._keep_for_dry_run(work, finding.flow, summary.arrival)
             if summary.outcome != "quarantined":
                 continue
             arrival, findings = summary.arrival, summary.by_flow()
@@ -69,6 +73,13 @@ class Quarantine:
             for finding in findings:
                 if finding.error is not None:
                     self._add(work, finding.flow, arrival, finding.error)
+
+    def _keep_for_dry_run(self, work: Work, flow: Flow, arrival: Arrival) -> None:
+        """A dry run must not fill the quarantine, which would stop the whole system."""
+        if self._count < self._most // 2:
+            self._add(work, flow, arrival, Invalid(KEPT_BY_DRY_RUN))
+        else:
+            self._warn(f"{flow.name} is a dry run, and uses its events up now that the quarantine is half full.")
 
     def _name_records(self, summary: Finding) -> None:
         for finding in summary.by_flow():

@@ -26,7 +26,7 @@ log = logging.getLogger("crdtsync.hub")
 BODY_SECONDS = 30
 GATHER_SECONDS = 0.002
 RETRY_AFTER = b"5"
-STANDBY_SECONDS = 1.0  # for which an answer waits for a standby.  Senders give up after a few
+STANDBY_SECONDS = 2.5  # for which an answer waits for a standby.  Senders give up after a few
 
 
 def _refusal(status: int, text: str) -> Receipt:

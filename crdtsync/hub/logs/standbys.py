@@ -41,13 +41,14 @@ def await_standby(store: State, system: System, token: str, gives_up: Callable[[
 
     Raises Unavailable if it gives up.
     """
-    while not _is_replicated(store, system, token):
+    since = store.clock.time()
+    while not _is_replicated(store, system, token, since):
         if gives_up():
             raise Unavailable("No other hub has confirmed that it has the events.")
         yield LOOK_SECONDS
 
 
-def _is_replicated(store: State, system: System, token: str) -> bool:
+def _is_replicated(store: State, system: System, token: str, since: float) -> bool:
     seen, is_awaited = heartbeats.seen_by_standbys(store, system), False
     for node in sorted(seen, key=seen.__getitem__, reverse=True):
         try:
@@ -55,5 +56,7 @@ def _is_replicated(store: State, system: System, token: str) -> bool:
                 return True
             is_awaited = True
         except errors.CrdtsyncError as error:  # one that offers nothing has stopped, or is of an earlier release
+            if seen[node] > since:  # it cannot be called, as behind a firewall, but has a later heartbeat of this node
+                return True
             is_awaited |= not isinstance(error, errors.NotOffered | errors.UnsupportedByMember)
     return not is_awaited

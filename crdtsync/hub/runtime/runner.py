@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -118,9 +119,10 @@ class Hub:
         self._server = self._listen()
         self.address = self._server.address if self._server else ""
         self._upkeep = Upkeep(self.pipeline)
-        self._stop_confirming = offer_confirmations(self.pipeline.state)
+        self._stop_confirming: Callable[[], None] = lambda: None
         self._supervisor = Worker(self.pipeline, "roles", self._supervise)
         try:
+            self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
             note_addresses(self.pipeline)

@@ -4,7 +4,7 @@ import pytest
 
 from crdtsync.devtools.hub_sim.systems import Database
 from crdtsync.hub.operations.check import check
-from tests.hub.losses.site import execute, flow, rows
+from tests.hub.losses.site import ITEMS, execute, flow, rows
 
 
 def test_a_newer_message_with_a_version_of_another_scale_is_quarantined(site):
@@ -105,3 +105,32 @@ def test_the_check_warns_of_a_setting_that_can_lose_or_double_data(tmp_path, set
     file.write_text(f'{settings}\n[entities.items]\n[systems.erp]\ntype = "{Database.TYPE}"\n{placement}{flow("erp")}')
     (found,) = [each["message"] for each in check(file, connect=False) if each["level"] != "ok"]
     assert warning in found
+
+
+def test_the_brake_counts_only_rows_that_have_matched(site):
+    erp, eu = site.database("erp"), site.database("eu")
+    for id in range(8):
+        execute(erp, f"INSERT INTO items VALUES ('{id}', 'Lamp', 0)")
+        execute(eu, f"INSERT INTO items VALUES ('{id}', 'Lamp', 0)")
+    site.start(flow("erp", "in") + flow("eu", "in", 'where = "price > `0`"\nexplicit_deletes_max = 3'))
+    execute(eu, "UPDATE items SET name = 'Light'")  # no row has ever matched
+    seen = set()
+    for _ in range(100):
+        site.wait(0.1)
+        seen |= set(site.status())
+    assert not seen and not site.conflicts()
+
+
+def test_a_dry_run_does_not_stop_live_flows(site):
+    erp = site.database("erp")
+    execute(erp, ITEMS.replace("items", "other"))
+    site.start(
+        flow("erp", "in") + flow("erp", "in", "dry_run = true\nbackfill = false", table="other"),
+        entities="[hub]\nquarantine_max = 5\n[entities.items]\n[entities.other]\n",
+    )
+    for id in range(6):
+        execute(erp, f"INSERT INTO other VALUES ('{id}', 'Lamp', 0)")
+    site.wait(1)
+    execute(erp, "INSERT INTO items VALUES ('1', 'Lamp', 0)")
+    site.wait(5)
+    assert site.record("1"), site.status()

@@ -6,6 +6,7 @@ from http.client import HTTPConnection
 
 import pytest
 
+from crdtsync import Node, errors
 from crdtsync.devtools.hub_sim.systems import Cache
 from crdtsync.hub.gate.gate import Gate
 from crdtsync.hub.kit.terms import Term
@@ -27,6 +28,17 @@ def test_a_message_is_acknowledged_only_once_a_standby_has_it(site):
     site.wait(1)
     site.kill("a")
     site.until(lambda: site.record("1") and site.record("2") and not broker.waiting)
+
+
+def test_a_standby_that_cannot_be_called_confirms_by_its_heartbeats(site, monkeypatch):
+    def refuse(*_, **__):
+        raise errors.Unreachable("A firewall is in the way.")
+
+    broker = site.broker("queue")
+    site.start(flow("queue", "in"), systems=THREE_NODES, nodes="abc")
+    monkeypatch.setattr(Node, "call", refuse)
+    broker.send(id="1", name="Lamp")
+    site.until(lambda: not broker.waiting, 10)
 
 
 def test_an_edit_that_a_node_takes_while_it_is_cut_off_survives_a_rename_by_its_successor(site):
