@@ -14,9 +14,10 @@ from random import Random
 from typing import Any, NamedTuple
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import Draft, Violation
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Violation
 from crdtsync.devtools.hub_sim.scenarios.shop import base
 from crdtsync.devtools.hub_sim.scenarios.shop.base import ERP, ShopScenario
+from crdtsync.devtools.hub_sim.scenarios.tables.base import WITHOUT_RESTORE
 from crdtsync.devtools.hub_sim.world import World
 
 SHOP = "woo"
@@ -41,7 +42,7 @@ direction = "both"
 resource = "products"
 map = { title = "name", price = "regular_price" }
 """
-WEIGHTS = {"edit": 20, "create": 2, "rename": 1, "delete": 1}
+WEIGHTS = {"edit": 20, "create": 2, "delete": 1}
 TITLES = ("Kettle {}", "Cups & saucers {}", "Pot <{}> l")  # the shop stores the last two in another form
 COLUMNS = {"title": "name", "price": "price"}
 SECOND = 1.0  # the shop dates its changes in whole seconds
@@ -68,7 +69,9 @@ class Catalogue(ShopScenario):
         origins, actions = [random.choice((ERP, SHOP)) for _ in range(random.randint(3, 8))], []
         setup = {"shops": base.draw_shops(random, [SHOP]), "origins": origins}
         ends = [math.inf] * len(origins)  # by product, until when people edit it
-        for serial, (at, kind) in enumerate(base.draw_writes(random, WEIGHTS), 100):
+        # A restored hub has missed the renames since its backup, and takes each for a deletion and a creation.
+        weights, node_faults = random.choice(((WEIGHTS, NODE_FAULTS), (WEIGHTS | {"rename": 1}, WITHOUT_RESTORE)))
+        for serial, (at, kind) in enumerate(base.draw_writes(random, weights), 100):
             numbers = [number for number, end in enumerate(ends) if at < end]
             kind = kind if numbers else "create"
             number = len(ends) if kind == "create" else random.choice(numbers)
@@ -83,7 +86,8 @@ class Catalogue(ShopScenario):
             elif kind == "rename":
                 arguments["sku"] = f"{number}-{serial}"
             actions.append(Action(at, kind, arguments))
-        return Draft(base.hub_file(FLOWS, nodes, [SHOP]), setup, actions + base.draw_faults(random, actions, [SHOP]))
+        actions += base.draw_faults(random, actions, [SHOP])
+        return Draft(base.hub_file(FLOWS, nodes, [SHOP]), setup, actions, node_faults)
 
     def __init__(self, world: World, plan: Plan) -> None:
         super().__init__(world, plan, SCHEMA)

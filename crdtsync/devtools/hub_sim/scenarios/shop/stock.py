@@ -9,16 +9,17 @@ from random import Random
 from typing import Any, NamedTuple
 
 from crdtsync.devtools.hub_sim.plan import Action, Plan
-from crdtsync.devtools.hub_sim.scenario import Draft
+from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft
 from crdtsync.devtools.hub_sim.scenarios.shop import base
 from crdtsync.devtools.hub_sim.scenarios.shop.base import ShopScenario
 from crdtsync.devtools.hub_sim.scenarios.shop.levels import Level, Movement
+from crdtsync.devtools.hub_sim.scenarios.tables.base import WITHOUT_RESTORE
 from crdtsync.devtools.hub_sim.world import World
 
 SHOP = "woo"
 SCHEMA = """
 CREATE TABLE products (sku TEXT PRIMARY KEY, name TEXT, counted INTEGER);
-CREATE TABLE receipts (id INTEGER PRIMARY KEY AUTOINCREMENT, sku TEXT, quantity INTEGER)"""
+CREATE TABLE receipts (id INTEGER PRIMARY KEY AUTOINCREMENT, sku TEXT, quantity INTEGER, received REAL)"""
 FLOWS = """
 [entities.product.fields]
 title = "lww"
@@ -38,7 +39,7 @@ entity = "product"
 direction = "in"
 resource = "receipts"
 key = "sku"
-movements = { field = "stock", amount = "quantity" }
+movements = { field = "stock", amount = "quantity"%(dates)s }
 
 [[flows]]
 system = "woo"
@@ -56,6 +57,7 @@ movements = "stock"
 """
 WEIGHTS = {"sale": 10, "cancellation": 2, "refund": 2, "receipt": 3, "till": 4, "count": 1}
 OPENING_LEVEL = 500
+COUNT_STEP = 100  # between the levels that can be counted, each of which is counted at most once
 TILL_SECONDS = 0.3  # after which a till tries again if its node is down
 
 
@@ -84,6 +86,7 @@ class Stock(ShopScenario):
         choices = {
             "direction": random.choice(("in", "both")),
             "unexplained": random.choice(("correct", "correct", "conflict", "adjust")),
+            "dates": random.choice(("", ', at = "received"', ', at = "received"')),
         }
         skus = [f"A-{number}" for number in range(random.randint(2, 6))]
         setup = choices | {
@@ -92,7 +95,7 @@ class Stock(ShopScenario):
             "has_products": random.random() < 0.5,
         }
         weights = WEIGHTS | ({} if choices["unexplained"] == "adjust" else {"typed level": 0.5})
-        counts, actions = random.sample(range(1000, 20_000, 100), base.WRITES), []
+        counts, actions = random.sample(range(1000, 20_000, COUNT_STEP), base.WRITES), []
         for serial, (at, kind) in enumerate(base.draw_writes(random, weights)):
             sku, units = random.choice(skus), random.randint(1, 9)
             arguments: dict[str, Any] = {"sku": sku, "units": counts[serial] if kind == "count" else units}
@@ -107,7 +110,9 @@ class Stock(ShopScenario):
                 arguments |= {"system": SHOP}
             actions.append(Action(at, kind, arguments))
         actions += base.draw_faults(random, actions, [SHOP])
-        return Draft(base.hub_file(FLOWS % choices, nodes, [SHOP]), setup, actions)
+        # A receipt without a date counts as made when a restored hub finds it, which may be after a later count.
+        node_faults = NODE_FAULTS if choices["dates"] else WITHOUT_RESTORE
+        return Draft(base.hub_file(FLOWS % choices, nodes, [SHOP]), setup, actions, node_faults)
 
     def __init__(self, world: World, plan: Plan) -> None:
         super().__init__(world, plan, SCHEMA)
@@ -140,7 +145,7 @@ class Stock(ShopScenario):
 
     def _receive(self, sku: str, units: int) -> None:
         with self.erp.transaction() as transaction:
-            transaction.insert("receipts", {"sku": sku, "quantity": units})
+            transaction.insert("receipts", {"sku": sku, "quantity": units, "received": self.world.clock.time()})
         self._levels[sku].movements.append(Movement("receipt", self.world.clock.time(), units))
 
     def _sell(self, system: str, lines: dict[str, int]) -> None:
@@ -209,17 +214,24 @@ class Stock(ShopScenario):
         found = next(side for side in conflict["sides"] if side["system"] != "hub")
         level = self._levels[conflict["key"]]
         if found["system"] == "later":
-            return self._order_within_second(level, counted=conflict["sides"][1]["value"], moved=found["value"])
+            return self._order_within_second(
+                conflict["key"], counted=conflict["sides"][1]["value"], moved=found["value"]
+            )
         return {"side": base.ERP if (found["system"], found["value"]) == (base.ERP, level.count) else "hub"}
 
-    def _order_within_second(self, level: Level, counted: int, moved: int) -> dict[str, Any] | None:
+    def _order_within_second(self, sku: str, counted: int, moved: int) -> dict[str, Any] | None:
         """The hub asks whether the shop's movements in the second of a count came after it."""
+        level = self._levels[sku]
         if counted != level.count or self.world.clock.time() < level.counted_at + 1:
             return None
         later = level.tied_amount(level.movements)
         if later in (0, moved - counted):
             return {"side": "later" if later else "hub"}
-        return {"value": level.true_level} if self._has_ended else None  # only some did, so the stock is counted
+        if self._has_ended and level.true_level not in (counted, moved):  # only some did, so the stock is counted
+            return {"value": level.true_level}
+        if self._has_ended and not self.erp.is_locked:  # that value would choose a side
+            self._count(sku, level.count + COUNT_STEP // 2)
+        return None
 
     # -- the oracle
 
