@@ -90,8 +90,8 @@ PLANTS = [
         "A cancellation revises its sale although a count lies between the two, so the goods never return.",
         "commerce.stock.movements",
         "MovementReader._revisions",
-        "if line.was_posted and line.time <=",
-        "if False and line.time <=",
+        "if line.was_posted and (is_first_return or follows_count):",
+        "if False:",
     ),
     Plant(
         "blind-write",

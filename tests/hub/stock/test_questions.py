@@ -122,6 +122,24 @@ def test_a_write_that_the_hub_has_forgotten_is_not_booked(world, shop, mishap):
     assert (world.level(), world.conflicts()) == (57, [])
 
 
+def test_a_forgotten_write_is_not_booked_although_the_product_has_sold_since(world, shop):
+    """Each order is set against the oldest difference, so the one that remains has the time of the last sale."""
+    shop.move("A", -3)
+    world.sleep(5)
+    world.restart()
+    world.sync()
+    world.store.rows.put(RESTORED, time.time())
+    for _ in range(3):
+        world.sleep(0.4)
+        shop.sell("A", 3)
+        world.channels["shop"].webhooks("products")
+        world.sync()
+    settle(world)
+    (conflict,) = world.conflicts()
+    assert "before its node failed or its state was restored" in conflict["cause"]
+    assert world.level() == 41
+
+
 def test_an_order_from_before_the_hub_that_is_moved_to_another_location(start, other):
     other.add("A", levels={"1": 12, "3": 7})
     order = other.orders.pop(other.sell("A", 2, "1"))

@@ -74,3 +74,18 @@ def test_an_edit_that_keeps_the_date_follows_a_count(world, shop):
     shop.webhooks.append(edited)
     world.sync()
     assert world.level() == 77
+
+
+@pytest.mark.parametrize("returned", [2, 1])
+def test_goods_that_return_after_a_count_which_the_hub_reads_late(world, shop, returned):
+    id = sell(world, shop, 2)
+    world.sleep(3)
+    counted_at = time.time()
+    world.sleep(3)
+    shop.cancel(id)
+    date_in_whole_seconds(shop, id)
+    if returned == 1:  # a refund
+        shop.webhooks[-1].data["lines"][0] |= {"units": 1, "returns": [{"amount": 1, "at": time.time()}]}
+    world.sync()
+    world.erp("items", sku="A", stock=80, event={"time": counted_at})
+    assert world.level() == 80 + returned

@@ -76,6 +76,7 @@ class Lasting(NamedTuple):
     at: float
     is_late: bool
     is_doubtful: bool  # the hub may have caused it
+    since: float  # the earliest time at which it can have arisen
 
 
 class Account(Struct, array_like=True):
@@ -99,6 +100,7 @@ class Account(Struct, array_like=True):
     lacks_count: bool = False  # the hub has yet to write that count to the shop
     written_at: list[int] = []  # the shop's seconds of the last writes that may have erased a sale
     suspicion: Suspicion | None = None
+    differs_since: float = 0  # without a break.  Orders explain the oldest differences first, so theirs move on
 
     @property
     def unexplained(self) -> int:
@@ -163,8 +165,9 @@ class Account(Struct, array_like=True):
         differences = self.differences
         if difference.amount:
             differences.append(difference)
+            self.differs_since = self.differs_since or difference.at
         if not self.unexplained:
-            self.differences, self.disputed, self.estimates = [], 0, []
+            self.differences, self.disputed, self.estimates, self.differs_since = [], 0, [], 0
         elif len(differences) > DIFFERENCES_MAX:  # joining two only postpones the earlier
             place = min(range(DIFFERENCES_MAX), key=lambda n: differences[n + 1].seen - differences[n].seen)
             earlier, later = differences[place : place + 2]
@@ -262,11 +265,12 @@ class Account(Struct, array_like=True):
         self.differences, self.expected = young, self.expected + amount
         seen = max((each.seen for each in old), default=0)
         is_doubtful = self._is_doubtful(amount, seen, until)
+        since, self.differs_since = self.differs_since, self.differs_since if young else 0
         if not amount:
             return None
         uncounted = _towards_zero(amount, sum(each.amount for each in old if each.at > counted_at))
         at = max(each.at for each in old)
-        return Lasting(amount, uncounted, seen, at, all(each.is_late for each in old), is_doubtful)
+        return Lasting(amount, uncounted, seen, at, all(each.is_late for each in old), is_doubtful, since or at)
 
     def _waits_needed(self, amount: int, old: list[Difference], young: list[Difference], until: float) -> int:
         """While a product sells, an order that was read only after it had changed again can feign a difference."""

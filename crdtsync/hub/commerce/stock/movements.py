@@ -120,7 +120,7 @@ class MovementReader:
             else:
                 if posted is not None and goal.amount and not line.was_posted:  # it takes effect only now
                     line = replace(line, time=arrival.time)
-                found = self._revisions(work, line, goal.amount, arrival.time)
+                found = self._revisions(work, line, goal, arrival.time)
             lines[place] = found[-1].line if found else line
             revisions += found
             if not (found or line.amount) and (posted is None or arrival.version != posted.version):
@@ -257,13 +257,19 @@ class MovementReader:
 
     # -- from amounts to movements
 
-    def _revisions(self, work: Work, line: PostedLine, amount: int, when: float) -> list[_Revision]:
-        """None if the line has that amount already."""
-        if amount == line.amount:
+    def _revisions(self, work: Work, line: PostedLine, goal: _Wanted, when: float) -> list[_Revision]:
+        """None if the line has that amount already.
+
+        A change is a movement of its own if a count lies before it or in its second.  So is a line's first return,
+        since that count may be read later.  Other changes revise the movement, which two nodes cannot double.
+        """
+        if (amount := goal.amount) == line.amount:
             return []
         record = work.record(self._flow.entity, line.key)
         counted = counted_at(work, record, self._ledgers_of(line.location))
-        if line.was_posted and line.time <= counted and (counted < when or counted // 1 == when):  # or in its second
+        is_first_return = not line.revision and line.time < when and (not amount or bool(goal.returns))
+        follows_count = line.time <= counted and (counted < when or counted // 1 == when)
+        if line.was_posted and (is_first_return or follows_count):
             return [_Revision(record, _next_revision(line, amount, when), amount - line.amount)]
         if self._may_be_folded(work, record, line.location, line.time):
             raise Invalid(
@@ -281,7 +287,7 @@ class MovementReader:
             if each.units and each.time > line.time and not self._may_be_folded(work, record, line.location, each.time)
         ]
         if not returns:
-            return self._revisions(work, line, goal.amount, when)
+            return self._revisions(work, line, goal, when)
         line = replace(line, amount=goal.amount - sum(each.units for each in returns))
         revisions = [_Revision(record, line, line.amount)]
         for each in returns:

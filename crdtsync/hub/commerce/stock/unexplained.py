@@ -150,7 +150,7 @@ class Judge:
         reason = "" if lasting.is_late else account.suspicion_about(lasting)
         if reason != "unknown order" and (lasting.is_late or self._outcome(account, lasting) != "adjust"):
             return ""
-        is_unsure = lasting.at < self._unsure_until or is_before_recovery(self._pipeline.state.rows, lasting.at)
+        is_unsure = lasting.since < self._unsure_until or is_before_recovery(self._pipeline.state.rows, lasting.since)
         return QUESTIONS.get(reason or ("lost write" if is_unsure else ""), "")
 
     def _outcome(self, account: Account, lasting: Lasting) -> Outcome:
