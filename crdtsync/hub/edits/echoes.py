@@ -82,23 +82,29 @@ def note_forgotten_writes(link: Link, record: Record, values: Snapshot, gap: Ope
     return list(values)
 
 
-def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap) -> bool:
+def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap, type: str) -> bool:
     """Note the values of a snapshot that the hub has probably written.  Returns whether there are any."""
     link, merged = work.link(record, route.link_prefix), record.merged.values
     if not snapshot[EXISTS]:
         return _take_lost_creation(link)
-    written = link.written.keys() & merged.keys()
+    may_be_ours = link.may_exist and not link.known.get(EXISTS) and type != "insert"  # the hub has set out to create it
+    written = link.written.keys() & (snapshot.keys() - {EXISTS} if may_be_ours else merged.keys())
     unsure = {
         name: value
         for name, value in snapshot.items()
-        if name in written and link.known.get(name, UNKNOWN) not in (value, merged[name])
+        if name in written and link.known.get(name, UNKNOWN) not in (value, merged.get(name))
     }
-    ours = {name for name, value in unsure.items() if value in (merged[name], link.pending.get(name, UNKNOWN))}
+    ours = {name for name, value in unsure.items() if value in (merged.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))}
     others = unsure.keys() - ours - (route.mapper.fields.ledgers if _can_doubt(work, record) else set())
     for values in _values_from_elsewhere(work, route, record, gap) if others else ():
         ours |= {name for name in others if values.get(name, UNKNOWN) == unsure[name]}
     for name in ours:
         link.take_echo(name, unsure[name])
+    if may_be_ours and ours and 2 * len(ours) >= len(written):
+        # The other values are edits.  As a row's first values they would lose, and the row would count as created anew.
+        link.take_echo(EXISTS, True)
+        for name in written - ours:
+            link.take_echo(name, link.pending.get(name, merged.get(name)))
     return bool(ours)
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Invalid, Reading
-from crdtsync.hub.edits import aliases
+from crdtsync.hub.edits import aliases, echoes
 from crdtsync.hub.edits.key_changes import KeyChanges, Located
 from crdtsync.hub.edits.overlaps import Overlaps, has_survived, is_news, likeliest
 from crdtsync.hub.kit.spelling import plain_form
@@ -200,11 +200,22 @@ class KeyReader:
         places, arrival = Places(work, self._route), reading.arrival
         origin = places.get(key).awaits
         move = places.get(origin).move if origin else None
-        if move is not None and (old_key == origin or (move.version is not None and arrival.version >= move.version)):
+        if move is None:
+            return
+        is_later = move.version is not None and arrival.version >= move.version
+        if old_key == origin or is_later or self._has_moved_within_a_gap(work, reading, origin):
             work.flush()
             places.finish_move(origin, key)
             self._changes.note_departure(work, origin, arrival)
             work.flush(atomic=True)
+
+    def _has_moved_within_a_gap(self, work: Work, reading: Reading, origin: str) -> bool:
+        """If both the answer and the echo of a move are lost, the next update has to be recognised by its values."""
+        values, records = reading.values, Places(work, self._route).records_at(origin)
+        if not (values and records and reading.arrival.event.type == "update" and echoes.open_gap(work, self._route)):
+            return False
+        known = self._link(work, records[0]).known
+        return 2 * sum(known.get(name) == value for name, value in values.items()) >= len(values)
 
     def _changed_row(self, work: Work, reading: Reading, key: str, old_key: str | None, known: list[str]) -> str | None:
         """The record whose row has had another key until this event, if there is one."""

@@ -205,7 +205,7 @@ class RecordReader:
             # Until verification has judged the other fields, the hub must not write its values to them again.
             awaited = {name: value for name, value in link.pending.items() if name not in snapshot}
         elif gap and arrival.version >= link.version:
-            echoed = echoes.take_lost_echoes(work, route, record, snapshot, gap)
+            echoed = echoes.take_lost_echoes(work, route, record, snapshot, gap, event.type)
         baseline = self._is_baseline(record, link, arrival)
         if baseline:
             self._assume_totals(record, link, snapshot)

@@ -1,0 +1,67 @@
+"""The hub creates or moves a row, the application edits it, and the log of both is lost."""
+
+import pytest
+
+from crdtsync.hub import Unavailable
+from tests.hub.losses.site import execute, flow, rows
+
+LAMP = ("1", "Lamp", 10)
+
+
+@pytest.fixture
+def pair(site):
+    erp, branch = site.database("erp"), site.database("branch")
+    execute(erp, f"INSERT INTO items VALUES {LAMP}")
+    site.start(flow("erp", extra="verify_every = 0") + flow("branch", extra="verify_every = 0"))
+    return erp, branch
+
+
+def lose_the_echo(site, database, statements, *, is_answered):
+    """Of the hub's write of the row 2.  The statements are for a database each."""
+
+    def hook(call):
+        if call.server is database and call.commits and any(row[0] == "2" for row in rows(database)):
+            site.network.after_call = lambda call: None
+            for each, statement in statements:
+                execute(each, statement)
+            database.lose_log()
+            if not is_answered:
+                raise Unavailable("The connection was lost.")
+
+    site.network.after_call = hook
+
+
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_an_edit_of_a_row_that_the_hub_has_just_created_is_kept(site, pair, is_answered):
+    erp, branch = pair
+    lose_the_echo(site, branch, [(branch, "UPDATE items SET price = 80 WHERE id = '2'")], is_answered=is_answered)
+    execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 90)")
+    site.until(lambda: rows(erp) == rows(branch) == [LAMP, ("2", "Desk", 80)] and not site.status())
+
+
+def test_such_an_edit_does_not_bring_a_deleted_record_back(site, pair):
+    erp, branch = pair
+    lose_the_echo(site, branch, [(erp, "DELETE FROM items WHERE id = '2'")], is_answered=True)
+    execute(erp, "INSERT INTO items VALUES ('2', 'Desk', 90)")
+    site.until(lambda: branch.missed and branch.lineage.slots and len(rows(branch)) == 2)
+    execute(branch, "UPDATE items SET price = 80 WHERE id = '2'")
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [LAMP]
+
+
+def test_an_edit_of_a_row_that_the_hub_has_just_moved_is_no_dead_letter(site, pair):
+    erp, branch = pair
+    lose_the_echo(site, branch, [], is_answered=False)
+    execute(erp, "UPDATE items SET id = '2'")
+    site.until(lambda: rows(branch) == [("2", "Lamp", 10)])
+    site.network.before_call = lambda call: refuse_writes(call, branch)
+    site.until(lambda: branch.lineage.slots)
+    execute(branch, "UPDATE items SET price = 12")
+    site.wait(0.5)
+    site.network.before_call = lambda call: None
+    site.until(lambda: rows(erp) == rows(branch) == [("2", "Lamp", 12)] and not site.status())
+
+
+def refuse_writes(call, database):
+    if call.server is database and call.method == "write":
+        raise Unavailable("The database is read-only.")
