@@ -160,7 +160,10 @@ class Tables(Scenario):
             return self._later_side(conflict)
         system = conflict["flow"].partition(".")[0]
         if conflict["kind"] == "restore":
+            self._decisions.restores[system] = self.world.clock.time()
             return {"side": "hub" if self.layout.directions[system] == "both" else system}
+        if conflict["kind"] == "gap" and self.layout.directions.get(system) == "out":
+            return self._delete_leftovers(self.databases[system], conflict["entity"])
         if LOST_OR_DELETED in conflict["why"]:
             return {"side": self._lost_or_deleted(system, conflict)}
         sides = {"deletions": system, "removals": "hub", "existing": "hub", "gap": "hub"}
@@ -169,6 +172,18 @@ class Tables(Scenario):
     def wants_replay(self, letter: Mapping[str, Any]) -> bool:
         """After a restore, a source that the operator follows may have given a lost row's key to a new one."""
         return "was restored" in letter["reason"] and self.layout.directions[letter["system"]] == "in"
+
+    def _delete_leftovers(self, copy: Database, table: str) -> dict[str, Any] | None:
+        """A restored hub names the rows that it cannot know it has written, and that no source has any more."""
+        if copy.is_locked or all(fault.kind != "hub restore" for fault in self.world.node_faults):
+            return None
+        wanted = self.agreed_rows()
+        with copy.transaction() as transaction:
+            for name in reversed(self.layout.tables[self.layout.tables.index(table) :]):
+                for row in transaction.rows(name):
+                    if row["tag"] not in wanted and not self.is_foreign(row["tag"]):
+                        transaction.delete(name, {"id": row["id"]})
+        return {"side": "hub"}
 
     def _lost_or_deleted(self, system: str, conflict: Mapping[str, Any]) -> str:
         """The operator keeps the rows unless the application has deleted them all."""

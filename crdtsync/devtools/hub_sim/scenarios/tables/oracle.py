@@ -20,6 +20,7 @@ class Decisions:
     """When the operator has given up other edits.  The hub acts on that within `UNREAD_SECONDS`."""
 
     rows: dict[str, float] = field(default_factory=dict)  # by tag: in favour of one system's row
+    restores: dict[str, float] = field(default_factory=dict)  # by system: against what it has after its restore
     values: dict[tuple[str, str, Any], float] = field(default_factory=dict)  # by tag, column and the chosen value
 
 
@@ -95,7 +96,7 @@ class Oracle:
         if tag not in self._agreed:
             if not any(self._causes_of_removal(tag)):
                 raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
-        elif lasting := [step for step in deletions if not step.is_undone]:
+        elif lasting := [step for step in deletions if not (step.is_undone or self._waited_with_reverted_rows(step))]:
             if not self._may_return(tag):
                 raise Violation(f"returned: {tag} exists, although it was deleted in {lasting[0]}")
             self._count("excused: a deleted row was kept")
@@ -157,9 +158,15 @@ class Oracle:
         if edit.is_undone:
             has_spread = any(step.system != edit.system and _is_same(step, edit, column) for step in following)
             return not has_spread or self._layout.directions[edit.system] == "in"  # then the operator follows it
+        if self._waited_with_reverted_rows(edit):
+            return True
         # "The hub writes the one value over the other, and the log of that database is lost before [it is read]."
         overwrites = (step for step in following if step.system == edit.system and step.by == "hub")
         return any(step.time < (edit.missed_at or 0) for step in overwrites)
+
+    def _waited_with_reverted_rows(self, write: Step) -> bool:
+        """Restores: "Updates and deletions between the restore and the hub's next connection may be in no log"."""
+        return write.missed_at is not None and write.time < self._decisions.restores.get(write.system, 0)
 
     # -- the columns that only a copy has
 
