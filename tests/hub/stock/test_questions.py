@@ -52,6 +52,18 @@ def test_a_sale_in_the_second_of_a_count(world, shop, is_count_read_late, side, 
     assert (world.level(), shop.level("A"), world.conflicts()) == (level - 5, level - 5, [])
 
 
+def test_a_sale_in_the_second_of_a_count_that_a_person_has_confirmed(world, shop):
+    with world.pipeline.work() as work:
+        world.pipeline.mergers["item"].overrule(work, work.record("item", "A"), "stock", 80, time.time())
+    world.sleep(0.3)
+    sell_in_whole_seconds(shop, 2)
+    world.sync()
+    (conflict,) = world.conflicts()
+    world.resolve(conflict["id"], side="later")
+    settle(world)
+    assert (world.level(), world.conflicts()) == (78, [])
+
+
 def test_a_sale_that_the_hub_had_before_the_count_is_part_of_it(world, shop):
     sell_in_whole_seconds(shop, 2)
     world.sync()

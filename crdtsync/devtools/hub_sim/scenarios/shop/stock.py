@@ -222,6 +222,8 @@ class Stock(ShopScenario):
     def _order_within_second(self, sku: str, counted: int, moved: int) -> dict[str, Any] | None:
         """The hub asks whether the shop's movements in the second of a count came after it."""
         level = self._levels[sku]
+        if self._has_ended and counted == level.true_level != level.count:  # about the operator's own count
+            return {"side": "hub"}
         if counted != level.count or self.world.clock.time() < level.counted_at + 1:
             return None
         later = level.tied_amount(level.movements)
