@@ -58,6 +58,7 @@ movements = "stock"
 WEIGHTS = {"sale": 10, "cancellation": 2, "refund": 2, "receipt": 3, "till": 4, "count": 1}
 OPENING_LEVEL = 500
 COUNT_STEP = 100  # between the levels that can be counted, each of which is counted at most once
+CLOCK_TOLERANCE = 0.001  # seconds
 TILL_SECONDS = 0.3  # after which a till tries again if its node is down
 
 
@@ -203,9 +204,32 @@ class Stock(ShopScenario):
         """After a restore, the tills upload again."""
         super().heal()
         self._has_ended = True
-        if any(fault.kind == "hub restore" for fault in self.world.node_faults):
+        if self._restored_at():
             for posting in self._postings:
                 self._upload(posting)
+            self._repeat_misdated_counts()
+
+    def _restored_at(self) -> float:
+        """The time of the hub's last restore, or 0."""
+        return max((fault.end for fault in self.world.node_faults if fault.kind == "hub restore"), default=0)
+
+    def _repeat_misdated_counts(self) -> None:
+        """A restored hub finds a count that it has forgotten in the row, which does not say when it was made."""
+        self.world.later(1, self._repeat_misdated_counts)
+        for hub in self.world.hubs():
+            for sku, level in self._levels.items():
+                count = hub.node.map(f"product:{sku}").ledger("stock").entries[0]
+                is_misdated = abs(count["at"].timestamp() - level.counted_at) > CLOCK_TOLERANCE
+                if 0 < level.counted_at < self._restored_at() and count.get("level") == level.count and is_misdated:
+                    self._count_again(sku)
+
+    def _count_again(self, sku: str) -> None:
+        """The caller tries again later if the ERP is locked."""
+        if not self.erp.is_locked:
+            units = COUNT_STEP + max(row["counted"] for row in self.erp.rows("products"))
+            self.world.trace(f"the operator counts {units} of {sku}")
+            self.world.count("count repeated")
+            self._count(sku, units)
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
         """No difference in the shop is real.  One in the ERP is if it has been counted."""
@@ -217,7 +241,17 @@ class Stock(ShopScenario):
             return self._order_within_second(
                 conflict["key"], counted=conflict["sides"][1]["value"], moved=found["value"]
             )
-        return {"side": base.ERP if (found["system"], found["value"]) == (base.ERP, level.count) else "hub"}
+        if found["system"] == base.ERP and found["value"] == level.count:
+            return {"side": base.ERP}
+        if found["system"] == base.ERP and self._has_forgotten_count(conflict["key"]):
+            self._count_again(conflict["key"])  # the hub had written on top of it, so neither side is right
+            return None
+        return {"side": "hub"}
+
+    def _has_forgotten_count(self, sku: str) -> bool:
+        counts = (hub.node.map(f"product:{sku}").ledger("stock").entries[0] for hub in self.world.hubs())
+        level = self._levels[sku]
+        return level.counted_at < self._restored_at() and all(count.get("level") != level.count for count in counts)
 
     def _order_within_second(self, sku: str, counted: int, moved: int) -> dict[str, Any] | None:
         """The hub asks whether the shop's movements in the second of a count came after it."""
@@ -231,8 +265,8 @@ class Stock(ShopScenario):
             return {"side": "later" if later else "hub"}
         if self._has_ended and level.true_level not in (counted, moved):  # only some did, so the stock is counted
             return {"value": level.true_level}
-        if self._has_ended and not self.erp.is_locked:  # that value would choose a side
-            self._count(sku, level.count + COUNT_STEP // 2)
+        if self._has_ended:  # that value would choose a side
+            self._count_again(sku)
         return None
 
     # -- the oracle
