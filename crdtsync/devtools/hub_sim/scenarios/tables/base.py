@@ -24,6 +24,7 @@ from crdtsync.hub.verification.source_pass import LOST_OR_DELETED
 CONNECTION_FAULTS = ("lost response", "failed commit", "outage")
 LOG_FAULTS = ("lost log", "database failover", "database restore")
 WITHOUT_RESTORE = tuple(kind for kind in NODE_FAULTS if kind != "hub restore")
+BACKUP_AGE = 2  # seconds at least.  The hub renews its mark so often, and may miss the restore of a younger one
 LOCK_SECONDS = 0.005  # after which an application tries again to write to a database that the hub has locked
 
 
@@ -129,7 +130,7 @@ class Tables(Scenario):
         elif kind == "database failover":
             self.databases[system].fail_over(arguments["lost"])
         elif kind == "database restore":
-            self._restore_later(self.databases[system], arguments["seconds"])
+            self._restore_later(self.databases[system], BACKUP_AGE + arguments["seconds"])
         else:
             with self.databases[system].transaction() as transaction:
                 Write(self.layout, transaction, arguments).perform(kind)
