@@ -160,10 +160,11 @@ class World:
 
     def _during_call(self, call: Call) -> None:
         """Before and after a connector's call, other tasks may work, and its node may die or freeze.  Raises Killed."""
-        if call.method in ROUTINE or not self.time.running or self.time.running[-1].clock is self.clock:
+        if not self.time.running or self.time.running[-1].clock is self.clock:
             return
         clock = self.time.running[-1].clock
-        self.spring_trap(f"{call.method} of {call.connector.system.name}")
+        if call.method not in ROUTINE:
+            self.spring_trap(f"{call.method} of {call.connector.system.name}")
         if len(self.time.running) <= CALLS_AT_ONCE and self.random.random() < SLOW_CALLS:
             self.time.run_until(lambda: self.problem, self.random.random() * self.random.choice(CALL_SECONDS))
         if self.machine_with(clock) is None:

@@ -137,9 +137,10 @@ class Oracle:
         So it gets an edit that another system has made of the former row meanwhile, if that is the latest.
         """
         insertion = self.writes(tag)[0]
+        places = {_place(step) for step in self.writes(tag) if step.change.transaction == insertion.change.transaction}
         for former in self.steps if not self._layout.local_ids else ():
             deletion = next((step for step in self.writes(former) if step.after is None), None)
-            if deletion and deletion.time <= insertion.time and _place(deletion) == _place(insertion):
+            if deletion and deletion.time <= insertion.time and _place(deletion) in places:
                 yield from (step for step in self.writes(former) if step.alters(column) and step.time > edits[-1].time)
                 yield from self._edits_of_former_rows(former, column, edits) if former != tag else ()
 
