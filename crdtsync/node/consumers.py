@@ -46,6 +46,7 @@ IDLE_EVENTS = 5000  # events of other keys after which an idle reader commits by
 IDLE_SECONDS = 60.0  # s after which it commits even if there were fewer
 SKIP_STEPS = 200  # steps without a change after which `read` returns: half a million events
 LAG_STEPS = 8  # steps of a log scan that counting one consumer's lag may take
+LAG_SECONDS = 1.0  # of processor time for all of them, after which the others' lags are estimated
 IGNORED_MAX = 10_000  # batches that a consumer remembers to ignore; it reports older ones
 
 
@@ -83,6 +84,7 @@ class FeedReader:
         self.more = False  # the last `read` stopped early in a long run of other keys' changes
         self._listening = self._delivering = self._reading = False
         self._quiet = False  # no key under the prefix has changed since the last log scan began
+        self._quiet_until: Clock = {}  # once one has, a version vector up to which none had
         self._skipped, self._saved_at = 0, local.clock.monotonic()  # other keys' events since the last batch or commit
         self.ignored: deque[Span] = deque(maxlen=IGNORED_MAX)  # guarded by the store's lock
 
@@ -109,7 +111,8 @@ class FeedReader:
 
         def note(bucket: str, changed: list[bytes], local: bool) -> None:
             if bucket == self.options.bucket or not changed:
-                self._quiet = False
+                if self._quiet:
+                    self._quiet, self._quiet_until = False, self._notifier.last_clocks.get(self.options.bucket, {})
                 if not (local and changed and self._ignores_last_write()):
                     wake()
 
@@ -207,7 +210,7 @@ class FeedReader:
             fresh = scan is None or scan.done
             if scan is None or scan.done:
                 scan = self._scan = self._open_log(self._start_after(scan))
-                self._quiet = self._listening
+                self._quiet, self._quiet_until = self._listening, {}
         scanned = scan.scanned
         self._gather(scan, changes, self.position.token)
         self._skipped += scan.scanned - scanned
@@ -227,12 +230,13 @@ class FeedReader:
         if last is None:
             return position_of(self._local, self.options.bucket, self.position)
         after, bucket = last.position(), self._store.buckets.get(self.options.bucket)
-        if self._quiet and bucket is not None and bucket.notified_clock is None:
-            now = self._store.buckets.clock(bucket.name)
-            if (events := sum(seq - after.get(actor, 0) for actor, seq in now.items())) > QUIET_EVENTS:
-                self._skipped += events
-                return now
-        return after
+        is_quiet = self._quiet and bucket is not None and bucket.notified_clock is None
+        until = self._store.buckets.clock(self.options.bucket) if is_quiet else self._quiet_until
+        passed = {actor: seq for actor, seq in until.items() if seq > after.get(actor, 0)}
+        if (events := sum(seq - after.get(actor, 0) for actor, seq in passed.items())) <= QUIET_EVENTS:
+            return after
+        self._skipped += events
+        return until if is_quiet else after | passed
 
     def _read_snapshot(self) -> ChangeBatch:
         """Read the next snapshot batch. It need not be consistent: the log is later read from the snapshot's start."""
@@ -458,7 +462,7 @@ def list_consumers(
     local: LocalReplica, bucket: str | None, name: str | None = None, *, count: bool = True
 ) -> list[ConsumerInfo]:
     """List the consumers of a bucket (None: all), or the one called `name`. Corrupt rows hide a bucket's consumers."""
-    store, found = local.store, []
+    store, found, deadline = local.store, [], local.clock.processor_time() + LAG_SECONDS
     if bucket is not None:
         local.holdings.check_read(bucket)
     start = cursor.ROWS if name is None else cursor.place_of(name).prefix
@@ -470,7 +474,8 @@ def list_consumers(
             for rowkey, image in rows:
                 if (position := cursor.read(image)) is not None:
                     age = max(store.core.now_ms() - ms_of_stamp(row_latest(image)[0]), 0) / 1000
-                    lag = _lag(local, each, found_name := cursor.name_of(rowkey), position, LAG_STEPS if count else 0)
+                    steps = LAG_STEPS if count and local.clock.processor_time() < deadline else 0
+                    lag = _lag(local, each, found_name := cursor.name_of(rowkey), position, steps)
                     found.append(ConsumerInfo(each, found_name, position.prefix, *lag, age))
     return found
 

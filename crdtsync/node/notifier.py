@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 from crdtsync.kernels import PrefixFilter
 
 if TYPE_CHECKING:
+    from crdtsync.clocks.vector import Clock
     from crdtsync.datatypes.cursor import Cursor
     from crdtsync.storage.store import Store
 
@@ -42,6 +43,7 @@ class ChangeNotifier:
         self.watchers: list[OpenWatcher] = []
         # By bucket and name, for each consumer that listens: whether it knows that no change follows a cursor.
         self.followers: dict[tuple[str, str], Callable[[Cursor], bool]] = {}
+        self.last_clocks: dict[str, Clock] = {}  # by bucket, as of the previous notification while several listened
         self.closed = False
 
     def listen(self, listener: Listener) -> None:
@@ -93,6 +95,8 @@ class ChangeNotifier:
         for prefix, rowkeys in self._filter.matches(changed).items():
             for listener in tuple(self._subscribers.get(prefix, ())):
                 listener(bucket, rowkeys, local)
+        if len(self.followers) > 1 and (held := self._store.buckets.get(bucket)) and held.notified_clock is None:
+            self.last_clocks[bucket] = self._store.buckets.clock(bucket)
 
     def close(self) -> None:
         """Close all watchers and wake all subscribers. No watcher can start afterwards."""

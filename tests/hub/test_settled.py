@@ -284,7 +284,7 @@ def test_only_writes_of_services_are_read_back_from_settled_records():
     with crdtsync.open(None) as node:
         pipeline = Pipeline(node, parse(TWO_WAY))
         consumer = node.consumer("c", "item:", records=True, snapshot=False)
-        pipeline.committer.map_followers["item"] = MapFollower(consumer, "item")
+        pipeline.committer.map_followers["item"] = MapFollower(consumer, "item", Signal())
         apply(pipeline, "a", 1, "JKL")
         node.map("item:K")["y"] = "api"
         apply(pipeline, "a", 2, "JL")

@@ -384,3 +384,19 @@ def test_a_consumer_that_listens_is_told_of_changes_and_its_lag_needs_no_scan(mo
         assert consumer.lag() == 1
         consumer.commit()
         assert consumer.lag() == 0
+
+
+def test_consumers_that_listen_skip_the_events_before_their_first_change():
+    with crdtsync.open(None) as node, node.consumer("a", "a:") as rare, node.consumer("b", "b:") as busy:
+        for consumer in rare, busy:
+            consumer.listen(lambda: None)
+            while consumer.next(timeout=0) is not None:
+                pass
+        for number in range(200):
+            node.set_many([f"b:{number}"], [number])
+        node.set_many(["a:1"], [1])
+        node.set_many(["b:last"], [1])
+        node.set_many(["a:2"], [2])
+        assert [change.key for change in rare.next(timeout=0)] == ["a:1", "a:2"]
+        assert rare.reader._scan.scanned == 3
+        assert len(busy.next(timeout=0)) == 201

@@ -101,9 +101,10 @@ class Committer:
                 self._write([*batch, self._logged_changes(work, batch, step), *copied], ignored_by)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
         finally:
-            for flow in flows:
-                if flow.handed or flow in concerned:
-                    flow.news.set()
+            concerned |= {flow for flow in flows if flow.handed}
+            for follower in followers:
+                if follower.is_idle or follower in concerned:
+                    follower.news.set()
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""

@@ -20,8 +20,9 @@ if TYPE_CHECKING:
 class MapFollower:
     """Looks for services' edits in the maps of an entity."""
 
-    def __init__(self, consumer: Consumer, entity: str) -> None:
-        self.consumer, self.entity = consumer, entity
+    def __init__(self, consumer: Consumer, entity: str, news: Signal) -> None:
+        self.consumer, self.entity, self.news = consumer, entity, news
+        self.is_idle = False  # it has come to rest, so even a batch that it ignores has to wake it
 
     def may_ignore(self, batch: Sequence[Part]) -> bool:
         """A settled record's map gets every value that changes, so only another write can make the two differ.
@@ -38,6 +39,7 @@ class FlowFollower:
         self.consumer, self.entity, self._link, self._handed_max = consumer, entity, link, handed_max
         self.handed: deque[str] = deque()  # deliver these before committing the consumer
         self.news = news  # set after each unit of work that may give it something to do
+        self.is_idle = False  # as for a `MapFollower`
         self._has_all = True  # it was handed all that is due in the current unit of work
 
     def hand_over(self, work: Work) -> None:

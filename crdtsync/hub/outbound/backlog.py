@@ -137,8 +137,10 @@ class ChangedRows:
     def _read(self) -> bool:
         """Take a batch of the consumer, then the keys that were handed over in place of the batches that it ignores."""
         follower = self._follower
+        follower.is_idle = True  # first, so that no commit falls between the read and this
         if (batch := follower.consumer.next(timeout=0)) is None:
             return False
+        follower.is_idle = False
         if len(batch) or batch.snapshot:  # only the next read shows whether that was all
             follower.news.set()
         names = [change.key for change in batch]

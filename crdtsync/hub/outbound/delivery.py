@@ -161,7 +161,8 @@ class Delivery:
             self._surveyor.note_delivered()
             self._has_noted_first_copy = True
         due.has_more |= self._is_moving or self._has_chores
-        self.is_unfinished = due.has_more or not due.is_all or self._has_places or self.failures.may_be_cured
+        is_done = due.is_all and not (due.has_more or due.may_have_more)
+        self.is_unfinished = not is_done or self._has_places or self.failures.may_be_cured
 
     # -- renames
 

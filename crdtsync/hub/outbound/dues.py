@@ -29,6 +29,7 @@ class Due:
     forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
     is_all: bool = False  # nothing else was due
     has_more: bool = False  # and it can be taken at once
+    may_have_more: bool = False  # it may not be told of what follows soon
     # Of a flow that takes part in a window of the change log:
     share: Share | None = None
     rewinder: Rewinder | None = None
@@ -115,6 +116,7 @@ class DueRecords:
                 break
         due.keys = list(keys)
         due.has_more |= not due.is_all
+        due.may_have_more = self._has_batch and self._route.two_way  # batches that it ignores
 
     def commit(self) -> None:
         if self._backlog is not None and self._has_batch:

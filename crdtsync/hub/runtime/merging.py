@@ -88,13 +88,18 @@ def _outlets(pipeline: Pipeline, exchange: Exchange) -> Iterator[Worker]:
 def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
     store, (name, _) = pipeline.state, consumer_names(entity)
     with store.node.consumer(name, f"{entity}:", bucket=store.name, records=True, batch_size=BATCH_SIZE) as consumer:
-        pipeline.committer.map_followers[entity] = MapFollower(consumer, entity)
-        consumer.listen((changed := Signal()).set)
+        follower = pipeline.committer.map_followers[entity] = MapFollower(consumer, entity, Signal())
+        consumer.listen(follower.news.set)
+        was_busy = False
         try:
             while not worker.stopping:
-                changed.clear()
+                follower.news.clear()
+                follower.is_idle = not was_busy  # while it is busy, it passes the batches that it ignores in bulk
                 rest = _merge_next_writes(pipeline, entity, consumer, worker)
-                yield Wait(changed, refresh_seconds(pipeline.config)) if rest is None else rest
+                wait = Wait(follower.news, WAKE if was_busy else refresh_seconds(pipeline.config))
+                follower.is_idle &= rest is None
+                was_busy = rest is not None
+                yield wait if rest is None else rest
         finally:
             del pipeline.committer.map_followers[entity]
 
