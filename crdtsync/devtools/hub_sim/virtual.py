@@ -21,6 +21,7 @@ class VirtualClock(Clock):
     def __init__(self, time: VirtualTime, seed: int, skew: float = 0) -> None:
         super().__init__()
         self.random, self.skew, self._time = random.Random(seed), skew, time
+        self._used = 0.0
 
     def time(self) -> float:
         return EPOCH + self.skew + self.monotonic()
@@ -30,7 +31,9 @@ class VirtualClock(Clock):
         return self._time.now
 
     def processor_time(self) -> float:
-        return self.monotonic()
+        """Waiting uses none, so only the looks at it count."""
+        self._used += STEP_SECONDS
+        return self._used
 
     def sleep(self, seconds: float) -> None:
         self._time.sleep(seconds)
