@@ -301,14 +301,17 @@ class Merger:
         record.cause.system = RESOLUTION
         self._conflicts.close(record, name, "resolved", value, by=by, reason=reason)
 
-    def overrule(self, work: Work, record: Record, name: str, value: Any, at: float) -> float:
+    def overrule(
+        self, work: Work, record: Record, name: str, value: Any, at: float, *, is_dated: bool = False
+    ) -> float:
         """Give a field, or EXISTS, a person's value in place of all edits so far, whatever its policy.
 
         The decision is dated `at`, or just after the edits that it replaces.  Returns that time.
+        `is_dated`: it is about that moment, so it replaces no later edit.
         """
         merged, spec = record.merged, self._policies.field(name)
         editors = self._editors(work, record)
-        candidates = candidates_of(merged, editors, name)
+        candidates = [one for one in candidates_of(merged, editors, name) if one.time <= at or not is_dated]
         at = max([at, merged.deleted_at + TICK, *(one.time + TICK for one in candidates)])
         if spec.merge == "ledger":
             self._ledgers.count(work, record, name, value, at)

@@ -71,7 +71,9 @@ def resolve_doubt(pipeline: Pipeline, work: Work, row: dict[str, Any], value: An
     record = work.record(row["entity"], row["key"])
     if (at := doubted_counts.resolve(pipeline.conflicts, record, row, value, by, reason)) is not None:
         record.cause.correlation, record.cause.system = row["correlation"], RESOLUTION
-        record.cause.time = pipeline.mergers[record.entity].overrule(work, record, row["field"], value, at)
+        record.cause.time = pipeline.mergers[record.entity].overrule(
+            work, record, row["field"], value, at, is_dated=True
+        )
 
 
 def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:

@@ -1,4 +1,6 @@
-"""A count that the hub has overwritten unseen is still in the log when the hub is restored."""
+"""Counts around a restore of the hub, as its simulator has found them."""
+
+import pytest
 
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.devtools.hub_sim.systems import Database, Network
@@ -22,43 +24,81 @@ key = "sku"
 """
 
 
-def test_a_restored_hub_asks_about_a_count_that_it_has_overwritten(tmp_path):
-    time = VirtualTime()
-    cluster = SimulatedCluster(time, ["a"])
+class Site:
+    """A hub whose ERP has counted 50 of the product A."""
 
-    def start(node):
-        return run(node, parse(FILE, tmp_path / "hub.toml"), scheduler=time)
-
-    def until_level(level):
-        assert time.run_until(lambda: erp.rows("products")[0]["stock"] == level, 20, every=0.1), erp.rows("products")
-
-    def sell(id):
-        cluster.node("a").map("product:A").ledger("stock").post(id, -1)
-
-    with Network(tmp_path, time.clock()) as network:
-        erp = network["erp"] = Database(network, "CREATE TABLE products (sku TEXT PRIMARY KEY, stock INTEGER)")
-        with erp.transaction() as transaction:
+    def __init__(self, time, network):
+        self.time, self.network, self.cluster = time, network, SimulatedCluster(time, ["a"])
+        self.erp = network["erp"] = Database(network, "CREATE TABLE products (sku TEXT PRIMARY KEY, stock INTEGER)")
+        with self.erp.transaction() as transaction:
             transaction.insert("products", {"sku": "A", "stock": 50})
-        start(cluster.node("a"))
-        time.sleep(2)
-        sell("first")
-        time.sleep(2)
-        backup = cluster.backup("a")
-        sell("second")
-        time.sleep(3)
-        time.may_step = lambda task: task.name != "stream/erp"
-        with erp.transaction() as transaction:
-            transaction.update("products", {"sku": "A"}, {"stock": 800})
-        sell("third")
-        until_level(47)
+        self.start(self.cluster.node("a"))
 
-        cluster.kill("a")
-        time.may_step = lambda task: True
-        store = start(cluster.restore("a", backup)).pipeline.state
-        time.sleep(5)
-        (conflict,) = views.conflict_log(store, status="open")
-        assert conflict["sides"][0]["value"] == 800
-        actions.resolve(store, conflict["id"], side="erp", by="anna", reason="Counted", wait=0)
-        until_level(800)
-        cluster.kill("a")
-    cluster.close()
+    def start(self, node):
+        self.store = run(node, parse(FILE, self.network.folder / "hub.toml"), scheduler=self.time).pipeline.state
+        self.ledger = node.map("product:A").ledger("stock")
+        self.time.sleep(5)
+
+    def restore(self, backup):
+        self.cluster.kill("a")
+        self.time.may_step = lambda task: True
+        self.start(self.cluster.restore("a", backup))
+
+    def count_unseen(self, level):
+        self.time.may_step = lambda task: task.name != "stream/erp"
+        with self.erp.transaction() as transaction:
+            transaction.update("products", {"sku": "A"}, {"stock": level})
+
+    def sell(self, id, at=None):
+        self.ledger.post(id, -1, at=at)
+        self.time.sleep(3)
+
+    def level(self):
+        return self.erp.rows("products")[0]["stock"]
+
+    def conflicts(self):
+        return list(views.conflict_log(self.store, status="open"))
+
+    def resolve(self, conflict, side):
+        actions.resolve(self.store, conflict["id"], side=side, by="anna", reason="Checked", wait=0)
+        self.time.sleep(3)
+
+
+@pytest.fixture
+def site(tmp_path):
+    time = VirtualTime()
+    with Network(tmp_path, time.clock()) as network:
+        site = Site(time, network)
+        yield site
+        site.cluster.kill("a")
+        site.cluster.close()
+
+
+def test_a_restored_hub_asks_about_a_count_that_it_has_overwritten(site):
+    site.sell("first")
+    backup = site.cluster.backup("a")
+    site.sell("second")
+    site.count_unseen(800)
+    site.sell("third")
+    assert site.level() == 47
+    site.restore(backup)
+    (conflict,) = site.conflicts()
+    assert conflict["sides"][0]["value"] == 800
+    site.resolve(conflict, "erp")
+    assert site.level() == 800
+
+
+def test_the_answer_about_the_second_of_a_count_leaves_the_count_at_its_time(site):
+    second = site.network.clock.time() // 1
+    site.count_unseen(800)
+    site.sell("tied", at=second)
+    site.time.may_step = lambda task: True
+    site.sell("later")
+    backup = site.cluster.backup("a")
+    site.sell("forgotten")
+    site.sell("forgotten too")
+    site.restore(backup)
+    tie, doubt = site.conflicts()
+    site.resolve(tie, "later")
+    assert site.ledger.value == 798
+    assert [conflict["id"] for conflict in site.conflicts()] == [doubt["id"]]
