@@ -36,7 +36,7 @@ def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger
         conflicts.close(record, slot, "lapsed", record.merged.values[name], reason="The stock was counted since.")
     # A movement that the hub had before the time of the count is part of it.
     may_be_later = math.floor(at) in dated or _is_coarse(at) or (is_counted and record.merged.version / 1e6 > at)
-    is_answer = counter.system == RESOLUTION and mark is not None and 0 < at - mark.since < 2 * STEP
+    is_answer = counter.system == RESOLUTION and mark is not None and 0 < at - (mark.since or 0) < 2 * STEP
     if not may_be_later or at <= LONG_AGO or is_answer:
         return
     count, *movements = ledger.entries
