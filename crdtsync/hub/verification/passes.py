@@ -21,6 +21,10 @@ from crdtsync.hub.verification.timing import Timing
 COMMIT_SLACK = 1.0  # s from the version that a record is given to its commit
 
 
+class Abandoned(Exception):
+    """A pass was given up, and starts again later."""
+
+
 @dataclass
 class Memory:
     """What the passes over one flow hand on."""

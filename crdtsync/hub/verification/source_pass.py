@@ -12,7 +12,7 @@ from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.verification.passes import Job, Pass, may_be_under_way
+from crdtsync.hub.verification.passes import Abandoned, Job, Pass, may_be_under_way
 from crdtsync.hub.verification.questions import Questions
 
 WAITING_PAGES_MAX = 8  # whose mismatches wait for the stream, before the pass waits too
@@ -41,11 +41,14 @@ class SourcePass(Pass):
         self._outside: dict[str, Mismatch] = {}  # by key, a row that has left the flow's filter
         self._outside_rows = Counter[str]()
         self._left_filter: list[Mismatch] = []  # of those, the ones whose records have no other row
+        self._has_met_rename = False  # of a record whose row differs
 
     def run(self) -> Steps[Question | None]:
         if self._job.gap is not None:
             yield from self._finish_moves()
         yield from self._judge_listed()
+        if self._job.gap is not None and self._has_met_rename:
+            raise Abandoned  # its end would let writes go on, over an edit of which the row is the only trace
         yield from self._judge_absent()
         if self._job.gap is not None and self._comparison.unjudged:
             self.tally.add_drift(1, "a record could not be compared, since its key was being changed.")
@@ -104,6 +107,7 @@ class SourcePass(Pass):
         """A record that was renamed meanwhile is left to the next pass."""
         rows = [(self._side.key(each.event), each.event) for each in mismatches if each.event is not None]
         keys, located = {each.key for each in mismatches}, self._side.located(self._job.pipeline.state, rows)
+        self._has_met_rename |= [key for key, _ in located] != [each.key for each in mismatches if each.event]
         return self._comparison.compare([(key, event) for key, event in located if key in keys])
 
     def _is_missed(self, mismatch: Mismatch) -> bool:

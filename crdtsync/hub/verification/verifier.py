@@ -23,7 +23,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import WAKE, Worker
 from crdtsync.hub.verification.budget import Budget, Pace
-from crdtsync.hub.verification.passes import Job
+from crdtsync.hub.verification.passes import Abandoned, Job
 from crdtsync.hub.verification.schedule import Purpose, Schedule
 from crdtsync.hub.verification.source_pass import SourcePass
 from crdtsync.hub.verification.tally import Tally
@@ -38,10 +38,6 @@ QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as 
 QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
 RETRY_SECONDS_MAX = 60.0
 REST_FACTOR = 50  # times as long as the search for the next flow has taken
-
-
-class Abandoned(Exception):
-    """A pass was given up, and starts again later."""
 
 
 class Verifier:

@@ -1,4 +1,4 @@
-"""The hub creates or moves a row, the application edits it, and the log of both is lost."""
+"""The application edits a row that the hub is creating or moving, and the log of that is lost."""
 
 import pytest
 
@@ -65,3 +65,23 @@ def test_an_edit_of_a_row_that_the_hub_has_just_moved_is_no_dead_letter(site, pa
 def refuse_writes(call, database):
     if call.server is database and call.method == "write":
         raise Unavailable("The database is read-only.")
+
+
+def test_a_missed_edit_is_not_overwritten_if_its_record_is_renamed_during_the_verification(site, pair):
+    erp, branch = pair
+
+    def rename_after_the_listing(call):
+        if call.server is branch and call.method in ("scan", "read_range"):
+            site.network.after_call = lambda call: None
+            execute(erp, "UPDATE items SET id = '2'")
+
+    erp.idle_seconds, branch.idle_seconds = 0.01, 1
+    branch.go_down()
+    execute(erp, "UPDATE items SET price = 11")
+    site.wait(1)
+    execute(branch, "UPDATE items SET price = 12")
+    branch.lose_log()
+    site.network.after_call = rename_after_the_listing
+    branch.come_up()
+    site.wait(10)
+    assert rows(branch) == [("2", "Lamp", 12)]
