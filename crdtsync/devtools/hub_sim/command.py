@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import os
+import subprocess
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -26,6 +28,8 @@ def main(arguments: list[str], name: str) -> int:
     options = parser.parse_args(arguments)
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
+    if sys.flags.hash_randomization:  # the hub iterates over sets of texts, so a run depends on their hashes
+        return subprocess.call([sys.executable, "-m", __name__, *arguments], env=os.environ | {"PYTHONHASHSEED": "0"})
     if options.seeds is not None:
         if options.trace or options.shrink:
             parser.error("--trace and --shrink require --seed or --case")
@@ -93,3 +97,7 @@ def _run_campaign(first: int, last: int, options: argparse.Namespace) -> int:
             print(outcome.verdict.summary(), flush=True)
     print(report.text(), end="")
     return 1 if report.failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:], "crdtsync simulate"))

@@ -223,7 +223,7 @@ class Tables(Scenario):
         if not edits:
             return {"side": conflict["sides"][-1]["system"]}
         time, system, _, value = max(edits)
-        for row in {edit[2] for edit in edits if edit[0] == time}:  # a transaction gives several rows one value
+        for row in [edit[2] for edit in edits if edit[0] == time]:  # a transaction gives several rows one value
             self._decisions.values[row, column, value] = self.world.clock.time()
         return {"side": system}
 
