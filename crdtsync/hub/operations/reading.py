@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from types import NoneType
 from typing import Any
@@ -11,9 +11,9 @@ from typing import Any
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import chunks as chunks
 from crdtsync.hub.kit.waiting import looks
-from crdtsync.hub.store import state
+from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.pii import MASK, masked
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import Rows, State
 from crdtsync.support.clock import Clock
 
 Row = dict[str, Any]  # of a result, ready for JSON
@@ -74,3 +74,20 @@ def backlog(store: State, queue: str, until: str = "~") -> tuple[int, float | No
 def wait_until(clock: Clock, condition: Callable[[], Any], deadline: float) -> bool:
     """Whether the condition came to hold before a time of `clock.monotonic`."""
     return any(condition() for _ in looks(deadline - clock.monotonic(), clock=clock))
+
+
+class ListedRows(Rows):
+    """Has read all rows under some prefixes, so that asking for those of each flow costs no round trip."""
+
+    def __init__(self, rows: Rows, *prefixes: str) -> None:
+        super().__init__(rows.bucket, rows.clock)
+        self._prefixes = prefixes
+        self._listed = {item.key: item.value for prefix in prefixes for item in rows.bucket.items(prefix)}
+
+    def get(self, key: str, default: Any = None) -> Any:
+        (packed,) = self.packed(key, [""])
+        return default if packed is None else codec.unpack(packed)
+
+    def packed(self, prefix: str, keys: Iterable[str]) -> list[bytes | None]:
+        is_listed = prefix.startswith(self._prefixes)
+        return [self._listed.get(prefix + key) for key in keys] if is_listed else super().packed(prefix, keys)

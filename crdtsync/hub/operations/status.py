@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 from collections import Counter, defaultdict
 from typing import Any
 
 from crdtsync import errors
+from crdtsync.hub.gate.claims import WITHHELD
 from crdtsync.hub.identity.restores import OUTDATED
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
@@ -15,13 +17,14 @@ from crdtsync.hub.operations import health, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.partitions import in_partition
-from crdtsync.hub.operations.reading import backlog, instant
+from crdtsync.hub.operations.reading import ListedRows, backlog, instant
 from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 Row = dict[str, Any]
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
+OF_EACH_FLOW = (state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.GAPS, OUTDATED, WITHHELD)
 CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
 
 
@@ -93,6 +96,8 @@ def status(store: State) -> Row:
     person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.  A hub that has
     partitions also lists `partitions`, and everything else includes them.
     """
+    store = copy.copy(store)
+    store.rows, store.logs = ListedRows(store.rows, *OF_EACH_FLOW), ListedRows(store.logs, state.VERIFIED)
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
     places, losses = [], []
     for _, row in store.rows.items(state.DEAD_LETTERS):

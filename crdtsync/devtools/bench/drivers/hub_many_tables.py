@@ -41,12 +41,14 @@ def measure(task: Task, params: Params) -> Sample:
 
         system.hub.wait_for(has_arrived)
         figures = {"copy_cpu": _cpu_seconds(process)}
-        system.hub.wait_until_idle()
+        time.sleep(params.idle_seconds)  # for the echoes and the first verification
         began, before = time.monotonic(), _cpu_seconds(process)
         time.sleep(params.idle_seconds)
         figures["idle_load"] = 100 * (_cpu_seconds(process) - before) / (time.monotonic() - began)
         figures["threads"] = process.num_threads()
-        return Sample(figures, [same("every table has its row", sorted(system.copied()), sorted(system.names))])
+        copied = same("every table has its row", sorted(system.copied()), sorted(system.names))
+        status = system.hub.status()
+        return Sample(figures, [copied, Check("the hub is healthy", status["state"] == "healthy", status["state"])])
 
 
 def _cpu_seconds(process: psutil.Process) -> float:
