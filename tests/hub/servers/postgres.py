@@ -134,3 +134,4 @@ def postgres_dsn(postgres_server):
     if postgres_server.process is None:
         postgres_server.start()
     postgres_server.drop_database(name)
+    execute(postgres_server.dsn(), "DROP ROLE IF EXISTS crdtsync")  # of the documented setup, which several tests run
