@@ -110,10 +110,10 @@ test:
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 5 --dist worksteal $(OUTSIDE_THE_HUB)
 	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-client test-alone test-pure
 
-# A file stays on one worker, so that its server starts once.  `.ci/servers` installs the servers; without one, its tests skip.
+# tests/hub/conftest.py groups the tests that share a server.  `.ci/servers` installs the servers; without one, its tests skip.
 # By default the files with a few slow tests would start last, and leave the other workers idle.
 test-hub: $(VENV)/.kernels $(VENV)/.groceries
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist loadfile --no-loadscope-reorder $(HUB)
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist loadgroup --no-loadscope-reorder $(HUB)
 
 # The TypeScript client's type checker, linter and tests, and whether its committed bundle matches its sources.
 CLIENT := clients/typescript

@@ -11,7 +11,16 @@ from tests.hub.clock import clock
 
 # Only here: each further import of a fixture would be another fixture to pytest, with a server of its own.
 from tests.hub.servers.mysql import mariadb_server, mariadb_url, mysql_server, mysql_url  # noqa: F401
+from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """With `--dist loadgroup`, a file stays on one worker, and so do all tests of OpenSearch, which starts slowly."""
+    for item in items:
+        group = "opensearch" if "opensearch_server" in item.fixturenames else item.nodeid.partition("::")[0]
+        item.add_marker(pytest.mark.xdist_group(group))
 
 
 @pytest.fixture

@@ -10,7 +10,6 @@ from tests.hub.careless.hub import Hub, hub_file
 from tests.hub.careless.schedule import Schedule
 from tests.hub.careless.stores import Cache, Search
 from tests.hub.careless.trial import Trial
-from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.redis import redis_server  # noqa: F401
 
 QUICK = {3: False, 17: True, 37: False}  # by seed: whether it makes its mistakes, each of which restarts the hub twice

@@ -8,7 +8,6 @@ from crdtsync.hub.operations.status import status
 from tests.hub.derived.queries import entity
 from tests.hub.helpers import until
 from tests.hub.servers import sample
-from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.whole_databases.databases import Postgres
 
 PATIENCE = 120
@@ -42,7 +41,7 @@ def hub_file(dsn, url):
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_renaming_an_artist_reaches_all_of_the_albums(hub, postgres_dsn, opensearch_server):  # noqa: F811
+def test_renaming_an_artist_reaches_all_of_the_albums(hub, postgres_dsn, opensearch_server):
     script = gzip.decompress(sample("chinook/postgresql.sql.gz").read_bytes()).decode("utf-8-sig")
     database = Postgres(postgres_dsn)
     database.run(script.partition("\\c chinook_serial;")[2])
