@@ -77,6 +77,7 @@ def test_what_ties_records_together_is_refused(text, message):
 
 
 @pytest.mark.parametrize(("before", "after"), [(1, 2), (2, 3), (2, 1)])
+@pytest.mark.threads
 def test_the_number_of_partitions_cannot_change(systems, hub, before, after):
     systems["a"].put("1", name="first")
     running = hub(f"[entities.item]\npartitions = {before}\n" + COPY)
