@@ -248,7 +248,7 @@ class Hub:
 
     def _release(self, roles: set[str]) -> None:
         """Stop the tasks of these roles, and forget the roles whose tasks have ended."""
-        for role in roles:
+        for role in sorted(roles):
             log.info("This node stops %s", f"running {role}" if role else "merging")
             self._released[role] = self._held.pop(role)
             for worker in self._released[role]:
