@@ -26,7 +26,7 @@ from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.tasks.worker import WAKE, Worker
 
 LINGER = 0.02  # s for which the normal tier lets changes gather
-WAITING_REVIEWS = 4  # times as many while a flow waits, or makes its first copy
+WAITING_REVIEWS = 10  # times as many while a flow waits, or makes its first copy
 
 
 class DeliveryLoop:
@@ -113,7 +113,7 @@ class DeliveryLoop:
             if each not in opened:
                 each.open(self._news)
         is_waiting = bool(held - paused) or not all(each.first_copy.is_done for each in active)
-        rest = self._review_seconds / (WAITING_REVIEWS if is_waiting else 1)
+        rest = max(self._review_seconds / WAITING_REVIEWS, WAKE / 4) if is_waiting else self._review_seconds
         self._next_review = self._clock.monotonic() + (rest if all(surveys) else 0)
 
     def _deliver_due(self, choose: Callable[[], Sequence[Delivery]]) -> Steps[bool]:

@@ -7,7 +7,8 @@ from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Signal
 
 REFRESH_MIN, REFRESH_MAX = 0.2, 30.0  # s
-REFRESH_PER_ENTITY = 0.05  # s
+REFRESH_PER_ENTITY = 0.1  # s, beyond the first few
+FEW_ENTITIES = 5
 
 
 def refresh_seconds(config: HubConfig) -> float:
@@ -15,7 +16,7 @@ def refresh_seconds(config: HubConfig) -> float:
 
     All consumers together are read about as often, however many entities there are.
     """
-    return min(max(REFRESH_PER_ENTITY * len(config.entities), REFRESH_MIN), REFRESH_MAX)
+    return min(max(REFRESH_PER_ENTITY * (len(config.entities) - FEW_ENTITIES), REFRESH_MIN), REFRESH_MAX)
 
 
 class Changes:
