@@ -16,6 +16,7 @@ from crdtsync.hub.commerce import shops
 from crdtsync.hub.commerce.customers.recognition import Customers
 from crdtsync.hub.commerce.orders import readers as documents
 from crdtsync.hub.commerce.orders.elements import ElementMapper
+from crdtsync.hub.commerce.orders.found_lines import FOUND
 from crdtsync.hub.commerce.orders.shop_ids import CustomerMapper
 from crdtsync.hub.commerce.orders.states import Document, Listed, decode_document, digest_of, document_row
 from crdtsync.hub.commerce.stock.accounts import Accounts
@@ -28,6 +29,7 @@ from crdtsync.hub.extension import Reader
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.links.edit import Version
 from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.merge.tied_movements import END_OF_SECOND
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow, HubConfig
 
@@ -232,7 +234,10 @@ def _changes(document: Document, arrival: Arrival, flow: Flow, records: _Records
         if is_repair or digests[key] != listed.digests.get(key)
     ]
     if records.is_complete:
-        readings += [_reading(arrival, flow, key, None) for key in listed.digests if key not in digests]
+        # A line that was found in a database may have been inserted there in the second of its removal.
+        latest = replace(arrival, time=max(arrival.time, arrival.time // 1 + END_OF_SECOND))
+        gone = {key: latest if digest == FOUND else arrival for key, digest in listed.digests.items()}
+        readings += [_reading(dated, flow, key, None) for key, dated in gone.items() if key not in digests]
     # An erasure needs the keys of all records that may still exist.
     kept = {} if records.is_complete and flow.deletes else dict.fromkeys(listed.digests, "")
     document.lists[flow.entity] = Listed(version, kept | digests)

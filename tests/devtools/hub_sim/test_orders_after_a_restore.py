@@ -1,0 +1,44 @@
+"""An order around a restore of the hub, as its simulator has found it."""
+
+from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
+from crdtsync.devtools.hub_sim.scenarios.shop.base import hub_file
+from crdtsync.devtools.hub_sim.scenarios.shop.orders_file import FLOWS, SCHEMA
+from crdtsync.devtools.hub_sim.systems import Database, Network
+from crdtsync.devtools.hub_sim.systems.shop import Shop
+from crdtsync.devtools.hub_sim.world import World
+from crdtsync.hub import parse, run
+
+
+def test_a_line_that_was_removed_in_the_second_of_its_insert_leaves_the_erp(tmp_path):
+    world = World(0)
+    time, text = world.time, hub_file(FLOWS % {"shops": ["woo"]}, ["a"], ["woo"])
+    cluster = SimulatedCluster(time, ["a"])
+
+    def start(node):
+        run(node, parse(text, tmp_path / "hub.toml"), scheduler=time)
+
+    def until_skus(*skus):
+        assert time.run_until(lambda: tuple(row["sku"] for row in erp.rows("order_lines")) == skus, 20, every=0.01)
+
+    with Network(tmp_path, world.clock) as network:
+        erp = network["erp"] = Database(network, SCHEMA)
+        shop = network["woo"] = Shop(network, world.random, world.later)
+        for sku in "ABC":
+            shop.site.add_product(sku, sku, "1", 50)
+        start(cluster.node("a"))
+        time.sleep(3)
+        backup = cluster.backup("a")
+        shop.site.sell({"A": 1})
+        time.sleep(3)
+        time.may_step = lambda task: task.name != "stream/erp"  # so the log keeps the hub's inserts
+        order = shop.site.sell({"B": 1, "C": 1})
+        until_skus("A", "B", "C")
+        shop.site.edit_order(order, {"C": 0})
+        assert shop.site.shop.posts["order"][order].modified == erp.journal[-1].time // 1
+
+        cluster.kill("a")
+        time.may_step = lambda task: True
+        start(cluster.restore("a", backup))
+        until_skus("A", "B")
+        cluster.kill("a")
+    cluster.close()
