@@ -94,7 +94,7 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         for name, value in snapshot.items()
         if name in written and link.known.get(name, UNKNOWN) not in (value, merged.get(name))
     }
-    ours = {name for name, value in unsure.items() if value in (merged.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))}
+    ours = {name for name in unsure if unsure[name] in (merged.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))}
     others = unsure.keys() - ours - (route.mapper.fields.ledgers if _can_doubt(work, record) else set())
     for values in _values_from_elsewhere(work, route, record, gap) if others else ():
         ours |= {name for name in others if values.get(name, UNKNOWN) == unsure[name]}
