@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cached_property
 
 from crdtsync.hub.connector import Event
@@ -72,14 +72,19 @@ class Repairs:
                         link.synced = 0  # which tells it from a creation that was answered
                         record.dirty[route.link_prefix] = route.rules
 
-    def finish_moves(self, answered_before: float) -> None:
-        """Note that rows have the keys which the hub has given them, although no echo has said so."""
-        route = self._side.route
-        for some in chunks(Places(Work(self._pipeline.state), route).all_keys(), RECORDS_AT_ONCE // 2):
+    def finish_moves(self, answered_before: float, lacks_row: Callable[[str], bool]) -> None:
+        """Note that rows have the keys which the hub has given them, although no echo has said so.
+
+        A move without an answer was made if its row has left the old key.
+        """
+        route, before = self._side.route, Places(Work(self._pipeline.state), self._side.route)
+        for some in chunks(before.all_keys(), RECORDS_AT_ONCE // 2):
+            moves = {key: move for key in some if (move := before.get(key).move) and move.answered < answered_before}
+            moves = {key: move for key, move in moves.items() if move.answered or lacks_row(key)}
             with self._pipeline.work() as work:
                 work.atomic, places = True, Places(work, route)
-                for key in some:
-                    if (move := places.get(key).move) is not None and 0 < move.answered < answered_before:
+                for key, move in moves.items():
+                    if places.get(key).move == move:
                         places.finish_move(key, move.to)
 
     def _rewind(self, mismatches: list[Mismatch]) -> None:

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections import Counter, deque
 from typing import NamedTuple
 
+from crdtsync.hub.connector import Write
 from crdtsync.hub.links.edit import EXISTS, Version
 from crdtsync.hub.logs.verifications import Question
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Mismatch, Vanished
 from crdtsync.hub.operations.reading import chunks
 from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.verification.passes import Abandoned, Job, Pass, may_be_under_way
@@ -59,7 +61,13 @@ class SourcePass(Pass):
         """The gap may have swallowed the echoes of the hub's changes of keys.  Their rows would not be recognised."""
         if Places(Work(self._job.pipeline.state), self._side.route).any:
             yield from self._timing.catch_up(now := self._clock.time())
-            self.repairs.finish_moves(answered_before=now)
+            self.repairs.finish_moves(now, self._lacks_row)
+
+    def _lacks_row(self, key: str) -> bool:
+        """`key` is that of the row, and not of its record."""
+        connector, route = self._job.connector, self._side.route
+        key_data = route.mapper.key_data(Spellings(Work(self._job.pipeline.state), route).of(key))
+        return connector.can("look_up") and connector.look_up(self._flow, [Write(key, key_data, {}, {})]) == [None]
 
     def _may_repair(self, mismatch: Mismatch) -> bool:
         return (self._flow.repair or self._questions.answer != "") and not self._obstacle(mismatch)

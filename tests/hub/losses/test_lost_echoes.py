@@ -85,3 +85,12 @@ def test_a_missed_edit_is_not_overwritten_if_its_record_is_renamed_during_the_ve
     branch.come_up()
     site.wait(10)
     assert rows(branch) == [("2", "Lamp", 12)]
+
+
+def test_a_missed_edit_of_a_row_whose_move_was_not_answered_is_kept(site, pair):
+    erp, branch = pair
+    lose_the_echo(site, branch, [(branch, "UPDATE items SET price = 12")], is_answered=False)
+    execute(erp, "UPDATE items SET id = '2'")
+    site.until(lambda: branch.missed)
+    execute(erp, "UPDATE items SET id = '3'")
+    site.until(lambda: rows(erp) == rows(branch) == [("3", "Lamp", 12)] and not site.status())
