@@ -27,6 +27,7 @@ class Layout(msgspec.Struct, kw_only=True):
     has_feed: bool = False  # a flow of changes
     local_ids: bool = False
     is_prefilled: bool = False  # the two-way copies start with the same rows
+    has_match: bool = False  # with local ids: the entities name a field by which rows are recognised
     all_columns: bool = False  # then only one-way copies can have a `NOTE`
     cascades: bool = True  # deleting a parent deletes its children
     defers_keys: bool = False  # in the source, two rows can share a key within a transaction
@@ -87,7 +88,7 @@ class Layout(msgspec.Struct, kw_only=True):
     def _entity(self, table: str) -> str:
         keys: dict[str, Any] = {"resource": table, "key": "id"}
         if self.local_ids:
-            keys |= {"ids": "local"} | ({"match": "tag"} if self.is_prefilled else {})
+            keys |= {"ids": "local"} | ({"match": "tag"} if self.has_match else {})
         if table in PARENTS:
             keys[f"foreign_keys.{REFERENCE}"] = PARENTS[table]
         if not self.all_columns:
