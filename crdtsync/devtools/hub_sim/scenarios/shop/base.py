@@ -79,6 +79,7 @@ class ShopScenario(Scenario):
         self.erp = self.network[ERP] = Database(self.network, schema)
         self.shops = {name: self._open_shop(name, **setup) for name, setup in plan.setup["shops"].items()}
         self.writers: dict[str, Callable[..., object]] = {}  # by the kind of action
+        self.lost_answers: list[float] = []  # from each of these times, the next answer of a shop was lost
         self._waiting: deque[Action] = deque()
 
     def _open_shop(
@@ -115,6 +116,8 @@ class ShopScenario(Scenario):
         world, server = self.world, self.network[system]
         world.trace(f"FAULT {kind} of {system}")
         world.count(f"fault: {kind} of {'a database' if system == ERP else 'a shop'}")
+        if system != ERP and kind in ("lost response", "lost answer to a request"):
+            self.lost_answers.append(world.clock.time())
         if kind == "outage":
             server.go_down()
             world.later(seconds, server.come_up)

@@ -177,11 +177,26 @@ class Catalogue(ShopScenario):
         products = self._products(ERP)
         for number, edits in self._edits.items():
             found = [each for each in products if each["sku"].startswith(f"{number}-")]
+            was_deleted = any(edit.value is False for edit in edits)
+            if (len(found) == 2 or (len(found) == 1 and was_deleted)) and self._may_be_created_again(number, edits):
+                self.world.count("limit: a product was created again")
+                continue
             if len(found) > 1:
                 raise Violation(f"doubled: product {number} exists as {found}")
             _check_existence(number, edits, bool(found))
             for field, value in found[0].items() if found else ():
                 _check_field(number, edits, field, value)
+
+    def _may_be_created_again(self, number: int, edits: list[Edit]) -> bool:
+        """The shop has renamed or deleted the hub's new product, and a fault can have lost its id there."""
+        moved = next((edit for edit in edits if edit.system == SHOP and edit.field in ("sku", "exists")), None)
+        if edits[0].system != ERP or moved is None:
+            return False
+        spans = [(fault.start, fault.end) for fault in self.world.node_faults]
+        spans += [(time, time + SECOND) for time in self.lost_answers]
+        products = self._site.shop.posts["product"].values()
+        second = min(each.created for each in products if each.sku.startswith(f"{number}-"))  # of the hub's write
+        return any(start <= min(moved.time, second + 2 * SECOND) and second <= end for start, end in spans)
 
 
 def _check_existence(number: int, edits: list[Edit], exists: bool) -> None:
