@@ -1,9 +1,15 @@
-"""The oracle for stock: a level is the last count plus all later movements."""
+"""The oracle for stock: a level is the last count plus all later movements.
+
+docs/limits.md has two exceptions, both because of what WooCommerce does not tell:
+
+- An order that the hub first reads when it is cancelled shows no movements, although a count may lie between them.
+- The hub does not ask about the shop's movements in the second of a count if they add up to 0.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
+from itertools import combinations
 from typing import NamedTuple
 
 
@@ -11,8 +17,7 @@ class Movement(NamedTuple):
     kind: str  # receipt, till, sale or return
     time: float
     amount: int
-    # Given the time of the last count, whether docs/limits.md allows the hub to get it wrong.
-    is_excused: Callable[[float], bool] = lambda counted_at: False
+    order: int = 0  # its id in the shop
 
 
 @dataclass
@@ -21,32 +26,36 @@ class Level:
 
     count: int
     counted_at: float = 0
-    movements: list[Movement] = field(default_factory=list)  # since the count
-    superseded: list[Movement] = field(default_factory=list)
-
-    def take_count(self, count: int, time: float) -> None:
-        self.superseded += self.movements
-        self.count, self.counted_at, self.movements = count, time, []
-
-    def tied_amount(self, movements: list[Movement]) -> int:
-        """The sum of those that the shop has dated in the second of the count."""
-        tied = (each for each in movements if each.time // 1 == self.counted_at // 1)
-        return sum(each.amount for each in tied if each.kind in ("sale", "return"))
+    movements: list[Movement] = field(default_factory=list)  # also those before the count
+    unread: set[int] = field(default_factory=set)  # the orders that the hub may not have read before their cancellation
 
     @property
     def true_level(self) -> int:
-        return self.count + sum(each.amount for each in self.movements)
+        return self.count + sum(each.amount for each in self._later(self.movements))
+
+    def tied_amount(self) -> int | None:
+        """What the shop has moved after the count and in its second.  None if the hub may not know all of that."""
+        tied = self._later(self._tied(self.movements))
+        return None if any(each.order in self.unread for each in tied) else sum(each.amount for each in tied)
 
     def allowed(self) -> set[int]:
-        """Mostly there is just one.  The hub does not ask about movements in the count's second that add up to 0."""
-        levels, tied = {self.count}, self.tied_amount(self.movements)
-        if tied + self.tied_amount(self.superseded) == 0:
-            levels.add(self.count - tied)
-        for movement in self.movements:
-            moved = {level + movement.amount for level in levels}
-            levels = levels | moved if movement.is_excused(self.counted_at) else moved
+        """Mostly there is just one."""
+        earlier = {each.order for each in self.movements if each.time // 1 <= self.counted_at}
+        recent = {each.order for each in self.movements if each.time >= self.counted_at // 1}
+        doubtful, levels = sorted(self.unread & earlier & recent), set()
+        for hidden in (some for size in range(len(doubtful) + 1) for some in combinations(doubtful, size)):
+            known = [each for each in self.movements if each.order not in hidden]
+            levels.add(level := self.count + sum(each.amount for each in self._later(known)))
+            if sum(each.amount for each in self._tied(known)) == 0:
+                levels.add(level - sum(each.amount for each in self._later(self._tied(known))))
         return levels
 
+    def _later(self, movements: list[Movement]) -> list[Movement]:
+        return [each for each in movements if each.time > self.counted_at]
+
+    def _tied(self, movements: list[Movement]) -> list[Movement]:
+        return [each for each in movements if each.order and each.time // 1 == self.counted_at // 1]
+
     def __str__(self) -> str:
-        movements = ", ".join(f"{each.kind} {each.amount:+}" for each in self.movements)
+        movements = ", ".join(f"{each.kind} {each.amount:+}" for each in self._later(self.movements))
         return f"{sorted(self.allowed())} (counted {self.count}, then {movements or 'nothing'})"

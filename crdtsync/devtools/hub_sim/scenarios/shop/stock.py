@@ -142,7 +142,7 @@ class Stock(ShopScenario):
     def _count(self, sku: str, units: int) -> None:
         with self.erp.transaction() as transaction:
             transaction.update("products", {"sku": sku}, {"counted": units})
-        self._levels[sku].take_count(units, self.world.clock.time())
+        self._levels[sku].count, self._levels[sku].counted_at = units, self.world.clock.time()
 
     def _receive(self, sku: str, units: int) -> None:
         with self.erp.transaction() as transaction:
@@ -153,9 +153,9 @@ class Stock(ShopScenario):
         if not lines.keys() <= self._site.products().keys():
             return
         now = self.world.clock.time()
-        self._orders.append(Order(self._site.sell(lines), now, lines))
+        self._orders.append(order := Order(self._site.sell(lines), now, lines))
         for sku, units in lines.items():
-            self._levels[sku].movements.append(Movement("sale", now, -units))
+            self._levels[sku].movements.append(Movement("sale", now, -units, order.id))
 
     def _take_back(self, system: str, age: int, *, is_refund: bool) -> None:
         """`age` is the number of later orders."""
@@ -163,19 +163,16 @@ class Stock(ShopScenario):
             return
         order, now = self._orders.pop(-1 - age % len(self._orders)), self.world.clock.time()
         lines = dict([*order.lines.items()][:1]) if is_refund else order.lines
-        is_unread = not is_refund and self._site.times_polled[order.id] < 2  # one poll ends before the next begins
+        for sku, units in lines.items():
+            self._levels[sku].movements.append(Movement("return", now, units, order.id))
         if is_refund:
             self._site.refund(order.id, lines)
-        else:
-            self._site.cancel(order.id)
-
-        def is_excused(counted_at: float) -> bool:
-            """A cancelled order does not show what it had taken, so the hub cannot return that after a count."""
-            may_be_unknown = is_unread or (not is_refund and self._has_lost_state(order.time, now))
-            return may_be_unknown and order.time < counted_at
-
-        for sku, units in lines.items():
-            self._levels[sku].movements.append(Movement("return", now, units, is_excused))
+            return
+        # The hub has stored what one poll has read by the time of the next.
+        if self._site.times_polled[order.id] < 2 or self._has_lost_state(order.time, now):
+            for sku in lines:
+                self._levels[sku].unread.add(order.id)
+        self._site.cancel(order.id)
 
     def _has_lost_state(self, since: float, until: float) -> bool:
         """Whether the hub may have forgotten what it read in that time."""
@@ -260,7 +257,7 @@ class Stock(ShopScenario):
             return {"side": "hub"}
         if counted != level.count or self.world.clock.time() < level.counted_at + 1:
             return None
-        later = level.tied_amount(level.movements)
+        later = level.tied_amount()
         if later in (0, moved - counted):
             return {"side": "later" if later else "hub"}
         if self._has_ended and level.true_level not in (counted, moved):  # only some did, so the stock is counted
