@@ -36,24 +36,22 @@ def check_whole_transactions(
 ) -> None:
     """Each commit in the copy has to be a state that the source had.  Raises Violation.
 
-    That holds from the moment at which the copy has caught up, after the start and after each of the `upsets`: the
-    times at which the source lost its log, or somebody changed the copy.
+    The `upsets` are the times at which the source lost its log, or somebody changed the copy.  After each, and after
+    the first write, the promise holds again once the copy has reached a later state of the source.
     """
-    states = list(_commits(source, layout))
-    had = {state.contents for state in states}
-    caught_up = None
-    for commit in _commits(copy, layout):
-        if caught_up is not None and any(caught_up <= upset <= commit.time for upset in upsets):
-            caught_up = None
-        if caught_up is not None and commit.by == "hub":
+    had = {state.contents: state.time for state in _commits(source, layout)}
+    commits = list(_commits(copy, layout))
+    upsets, caught_up = [*upsets, *(commit.time for commit in commits[:1])], 0.0
+    for commit in commits:
+        last_upset = max(upset for upset in upsets if upset <= commit.time)
+        if commit.contents in had:
+            caught_up = max(caught_up, min(had[commit.contents], commit.time))
+        if caught_up > last_upset and commit.by == "hub":
             if commit.contents not in had:
                 nearest = min(had, key=lambda contents: len(contents ^ commit.contents))
                 rows = sorted(map(str, nearest ^ commit.contents))[:4]
                 raise Violation(f"half a transaction: the copy had a mixed state at {commit.time % 1000:.4f}: {rows}")
             count("commit checked for whole transactions")
-        earlier = [state for state in states if state.time <= commit.time]
-        if earlier and earlier[-1].contents == commit.contents:
-            caught_up = commit.time
 
 
 def last_messages(feed: Queue, table: str) -> dict[str, dict[str, Any]]:
@@ -67,15 +65,15 @@ def last_messages(feed: Queue, table: str) -> dict[str, dict[str, Any]]:
 
 
 def check_every_change(source: Database, feed: Queue, count: Callable[[str], None]) -> None:
-    """A flow of changes has each committed value of an edited column once, and in order.  Raises Violation."""
+    """From a field's first message on, a flow of changes has each committed value once, and in order.
+
+    Raises Violation.
+    """
     committed: dict[tuple[str, str], list[Any]] = {}
-    first_logged: dict[tuple[str, str], int] = {}  # the backfill has only the last of the values before this one
-    for transaction, group in groupby(source.journal, key=lambda change: change.transaction):
+    for _, group in groupby(source.journal, key=lambda change: change.transaction):
         for tag, row in {change.after["tag"]: change.after for change in group if change.after}.items():
             for column in EDITED:
                 _append_if_new(committed.setdefault((tag, column), []), row[column])
-                if transaction in source.missed:
-                    first_logged[tag, column] = len(committed[tag, column]) - 1
     sent: dict[tuple[str, str], list[Any]] = {}
     for write in {message.write.id: message.write for message in feed.messages}.values():
         for column in EDITED if not write.deleted else ():

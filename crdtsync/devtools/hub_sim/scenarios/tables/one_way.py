@@ -37,7 +37,7 @@ class OneWay(base.Tables):
             has_cache=random.random() < 0.5,
             has_feed=random.random() < 0.5,
             cascades=random.random() < 0.5,
-            **base.draw_settings(random),
+            **base.draw_settings(random, page_rows=random.choice([2, 3, 100])),
         )
         writes = draw_writes(random, layout)
         choices = [(kind, SOURCE) for kind in base.LOG_FAULTS]
@@ -59,7 +59,7 @@ class OneWay(base.Tables):
         source_gaps = self._gaps_of_source()
         changed = [change.time for change in warehouse.journal if change.by == "accident" or self._is_tampering(change)]
         copies.check_whole_transactions(source, warehouse, self.layout, source_gaps + changed, self.world.count)
-        if self.layout.has_feed and not source_gaps:
+        if self.layout.has_feed and all(time < self.feed.messages[0].time for time in source_gaps):
             copies.check_every_change(source, self.feed, self.world.count)
 
     def _gaps_of_source(self) -> list[float]:
