@@ -198,9 +198,13 @@ def test_personal_values_are_encrypted_and_forgotten(hub, systems):
     assert len(stored_sizes(store)) == 4
     assert scan[:100] not in repr([list(node.bucket(name).items()) for name in node.buckets()])
     assert whole_value(node, node.get("item:A")["scan"]).startswith("pii:1:large:")
-    settle(running, systems)  # an echo that is read after the erasure leaves its pieces to the next search
+    settle(running, systems)
+    echo = next(event for event in systems["erp"].log if event.data.get("scan") == scan)
     actions.forget(store, "item", "A")
     assert stored_sizes(store) == [len(body) + 5] and whole_value(node, node.get("item:B")["body"]) == body
+    systems["erp"].emit(Event("", dict(echo.data), own=True))  # it is read after the erasure
+    settle(running, systems)
+    assert stored_sizes(store) == [len(body) + 5]
 
 
 def test_large_values_follow_a_rename_and_an_undo_and_are_forgotten_under_both_keys(hub, systems):

@@ -19,7 +19,10 @@ from crdtsync.hub.inbound.express import Express, Taken
 from crdtsync.hub.inbound.gaps import Gaps
 from crdtsync.hub.inbound.quarantine import Quarantine
 from crdtsync.hub.inbound.reporting import Reporter, summarise
+from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
+from crdtsync.hub.records.work import Work
+from crdtsync.hub.store import state
 from crdtsync.hub.store.state import REREADS
 
 if TYPE_CHECKING:
@@ -88,9 +91,16 @@ class Intake:
                 if traced:
                     traced.describe(summaries)
             self._reporter.log(origin, taken, summaries)
+            self._erase_again(work)
         if has_rereads:
             self.request_poll()
         self._reporter.measure(origin, taken, summaries, findings)
+
+    def _erase_again(self, work: Work) -> None:
+        """A late event of an erased record has stored its large values before the merge dropped it."""
+        for record in (each for records in work.entities.values() for each in records.expanded.values()):
+            if record.merged.erased and work.state.rows.get(state.LARGE + record.entity):
+                queues.put(work.state, queues.MERGE, {"entity": "", "pieces": record.name})  # older hubs ignore it
 
     def _start_spans(self, spans: ExitStack, origin: Origin, arrivals: list[Arrival]) -> PageSpans | None:
         """While tracing is on.  They end with `spans`, once the page is stored."""

@@ -34,6 +34,8 @@ def carry_out(pipeline: Pipeline, request: dict[str, Any]) -> None:
     elif "resolve" in request:
         always = request.get("always", False)
         resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"], always=always)
+    elif "pieces" in request:
+        pieces.erase(pipeline, request["pieces"])
     elif request["entity"] in pipeline.mergers:
         erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))
 
