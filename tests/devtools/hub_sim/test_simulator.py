@@ -23,8 +23,7 @@ SEEDS, QUICK_SEEDS, SEEDS_IN_A_LONG_TEST = 1000, 20, 20
 # same scenario may have to.  The test then takes longer, and prints that seed.
 FINDERS = {
     "repeated-deletion": 81,
-    "repeated-rename": 1,
-    "forgotten-departure": 1,
+    "newcomers-values": 1,
     "lost-newcomer": 91,
     "half-transaction": 0,
     "stranger": 84,
