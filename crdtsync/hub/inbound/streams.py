@@ -80,11 +80,10 @@ class PageReader:
         asked = self._pipeline.clock.time()
         try:
             for page in pages:
-                answered = self._pipeline.clock.time()
                 if worker.stopping:
                     return False
                 check_page(page, method)
-                until = self._complete_until(page, asked, answered)
+                until = self._complete_until(page, asked)
                 try:
                     own = self._own_part(page, until, worker) if method == "stream" else page
                     position = self._apply(method, own, position)
@@ -192,12 +191,12 @@ class PageReader:
             log.warning("%s is not read: %s", flow, reason)
         self._backfills.blocked = worker.details["blocked"] = reasons
 
-    def _complete_until(self, page: Page, asked: float, answered: float) -> float | None:
-        """What `read_until` is once a page is stored.  The times are those before and after it was yielded."""
+    def _complete_until(self, page: Page, asked: float) -> float | None:
+        """What `read_until` is once a page is stored.  It can have been made at any time since it was `asked` for."""
         if (backlog := page.backlog) is None:
             return None if page.events or self.reports_backlog else asked
         if backlog.seconds is not None:
-            return answered - backlog.seconds
+            return asked - backlog.seconds
         return None if backlog.size else asked
 
     def _note_progress(self, worker: Worker, page: Page, read_until: float | None) -> None:

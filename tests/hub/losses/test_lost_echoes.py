@@ -3,6 +3,7 @@
 import pytest
 
 from crdtsync.hub import Unavailable
+from crdtsync.hub.inbound.streams import PageReader
 from tests.hub.losses.site import execute, flow, rows
 
 LAMP = ("1", "Lamp", 10)
@@ -94,3 +95,22 @@ def test_a_missed_edit_of_a_row_whose_move_was_not_answered_is_kept(site, pair):
     site.until(lambda: branch.missed)
     execute(erp, "UPDATE items SET id = '3'")
     site.until(lambda: rows(erp) == rows(branch) == [("3", "Lamp", 12)] and not site.status())
+
+
+def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site, monkeypatch):
+    """Otherwise a move passes for one without an echo, and the echo then moves the next record under that key."""
+    readers, read = [], PageReader.read
+    monkeypatch.setattr(PageReader, "read", lambda reader, *rest: readers.append(reader) or read(reader, *rest))
+    erp = site.database("erp")
+    site.start(flow("erp", "in"))
+    erp.page_rows = 1
+    for key in "12":
+        execute(erp, f"INSERT INTO items VALUES ('{key}', 'Lamp', 10)")
+
+    def delay(call):
+        site.time.now += call.method == "stream"
+
+    site.network.after_call = delay
+    assert site.time.run_until(lambda: site.record("1"), 10)
+    assert not site.record("2")
+    assert readers[-1].read_until <= erp.journal[-1].time
