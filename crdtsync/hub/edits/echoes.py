@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.edit import EXISTS, NEVER, TICK, UNKNOWN, Edit, Snapshot
+from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.links.link import Link, Written
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.logs.change_log import ChangeLog
@@ -80,6 +80,13 @@ def note_forgotten_writes(link: Link, record: Record, values: Snapshot, gap: Ope
         link.take_echo(name, value)
         link.edits[name] = Edit(time, value, None, NEVER)
     return list(values)
+
+
+def backdate_forgotten_insert(route: Route, link: Link, record: Record, names: list[str]) -> None:
+    """The hub has only copied these values, so they must not beat a later edit that has the start of their second."""
+    for name in names if record.merged.deleted_at == NEVER else ():
+        if name != EXISTS and route.rules.policies.get(name, "lww") == "lww":
+            link.edits[name] = Edit(INITIAL, link.edits[name].value, None, NEVER)
 
 
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap, type: str) -> bool:

@@ -44,6 +44,8 @@ class RecordReader:
         self._written_counts = _written_fields(route, routes, "ledger")
         self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
         flows = [each.flow for each in routes if each.flow.entity == route.flow.entity]
+        rivals = (each for each in routes if each.flow.inbound and each.flow.entity == route.flow.entity)
+        self._has_coarse_rival = any(each.rules.history for each in rivals)  # as a shop with its whole seconds is
         self._merges_each_event = any(flow.deliver == "changes" for flow in flows)
 
     def take(self, work: Work, reading: Reading) -> Finding:
@@ -217,6 +219,8 @@ class RecordReader:
         )
         if gap and forgotten:
             edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, record, forgotten, gap)})
+        if edited and event.own and event.type == "insert" and self._has_coarse_rival and not link.written:
+            echoes.backdate_forgotten_insert(route, link, record, edited)
         if edited is None and not echoed:
             return False
         if gap and edited:

@@ -1,5 +1,7 @@
 """An order around a restore of the hub, as its simulator has found it."""
 
+import pytest
+
 from crdtsync.devtools.hub_sim.cluster import SimulatedCluster
 from crdtsync.devtools.hub_sim.scenarios.shop.base import hub_file
 from crdtsync.devtools.hub_sim.scenarios.shop.orders_file import FLOWS, SCHEMA
@@ -9,7 +11,9 @@ from crdtsync.devtools.hub_sim.world import World
 from crdtsync.hub import parse, run
 
 
-def test_a_line_that_was_removed_in_the_second_of_its_insert_leaves_the_erp(tmp_path):
+@pytest.mark.parametrize("change", ["removal", "cancellation"])
+def test_a_change_in_the_second_of_the_orders_insert_reaches_the_erp(tmp_path, change):
+    """The shop dates it at the start of that second, and so before the insert that the hub has forgotten."""
     world = World(0)
     time, text = world.time, hub_file(FLOWS % {"shops": ["woo"]}, ["a"], ["woo"])
     cluster = SimulatedCluster(time, ["a"])
@@ -30,15 +34,23 @@ def test_a_line_that_was_removed_in_the_second_of_its_insert_leaves_the_erp(tmp_
         backup = cluster.backup("a")
         shop.site.sell({"A": 1})
         time.sleep(3)
+        if change == "cancellation":  # so late that the hub does not notice its restore
+            backup = cluster.backup("a")
         time.may_step = lambda task: task.name != "stream/erp"  # so the log keeps the hub's inserts
         order = shop.site.sell({"B": 1, "C": 1})
         until_skus("A", "B", "C")
-        shop.site.edit_order(order, {"C": 0})
+        if change == "removal":
+            shop.site.edit_order(order, {"C": 0})
+        else:
+            shop.site.cancel(order)
         assert shop.site.shop.posts["order"][order].modified == erp.journal[-1].time // 1
 
         cluster.kill("a")
         time.may_step = lambda task: True
         start(cluster.restore("a", backup))
-        until_skus("A", "B")
+        if change == "removal":
+            until_skus("A", "B")
+        else:
+            assert time.run_until(lambda: erp.rows("orders")[1]["status"] == "cancelled", 20, every=0.1)
         cluster.kill("a")
     cluster.close()
