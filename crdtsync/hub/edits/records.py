@@ -15,7 +15,7 @@ from crdtsync.hub.edits.keys import KeyReader
 from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.restores import Restores
 from crdtsync.hub.edits.settled import SettledEdits
-from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
+from crdtsync.hub.links.edit import EXISTS, NEVER, TICK, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.validation import Validator
@@ -214,8 +214,11 @@ class RecordReader:
         if event.own:
             echoed = self._observe_echo(record, link, snapshot, arrival)
             link.pending |= awaited
+        time = arrival.time
+        if gap and time == gap.state_time and self._has_coarse_rival and not link.known:
+            time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
         edited = link.observe(
-            route.rules, snapshot, arrival.version, arrival.time, current=bool(event.current), baseline=baseline
+            route.rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline
         )
         if gap and forgotten:
             edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, record, forgotten, gap)})

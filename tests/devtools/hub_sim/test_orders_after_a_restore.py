@@ -54,3 +54,30 @@ def test_a_change_in_the_second_of_the_orders_insert_reaches_the_erp(tmp_path, c
             assert time.run_until(lambda: erp.rows("orders")[1]["status"] == "cancelled", 20, every=0.1)
         cluster.kill("a")
     cluster.close()
+
+
+def test_a_cancellation_in_the_second_of_the_backup_reaches_the_erp(tmp_path):
+    """The restored hub finds its insert only in the row, and gives it the time of its own state."""
+    world = World(0)
+    time, text = world.time, "[hub]\nfailover_after = 1\n" + hub_file(FLOWS % {"shops": ["woo"]}, ["a"], ["woo"])
+    cluster = SimulatedCluster(time, ["a"])
+    with Network(tmp_path, world.clock) as network:
+        erp = network["erp"] = Database(network, SCHEMA)
+        shop = network["woo"] = Shop(network, world.random, world.later)
+        shop.site.add_product("A", "A", "1", 50)
+        run(cluster.node("a"), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        time.sleep(3.6 - world.clock.time() % 1)
+        backup, second = cluster.backup("a"), shop.site.shop.now()
+        order = shop.site.sell({"A": 1})
+        assert time.run_until(lambda: erp.rows("orders"), 20, every=0.01)
+        shop.go_down()
+        time.sleep(3)
+        shop.site.shop.now = lambda: second  # as if the staff had been quicker than the poll
+        shop.site.cancel(order)
+
+        cluster.kill("a")
+        shop.come_up()
+        run(cluster.restore("a", backup), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        assert time.run_until(lambda: erp.rows("orders")[0]["status"] == "cancelled", 20, every=0.1)
+        cluster.kill("a")
+    cluster.close()

@@ -80,6 +80,7 @@ class ShopScenario(Scenario):
         self.shops = {name: self._open_shop(name, **setup) for name, setup in plan.setup["shops"].items()}
         self.writers: dict[str, Callable[..., object]] = {}  # by the kind of action
         self.lost_answers: list[float] = []  # from each of these times, the next answer of a shop was lost
+        self.has_ended = False  # whether the applications have made their last write
         self._waiting: deque[Action] = deque()
 
     def _open_shop(
@@ -134,6 +135,7 @@ class ShopScenario(Scenario):
 
     def heal(self) -> None:
         self.world.wait(lambda: not self._waiting, self.patience)
+        self.has_ended = True
         for server in self.network.servers.values():
             server.clear_faults()
 

@@ -57,7 +57,7 @@ class Edit(NamedTuple):
     time: float
     field: str
     value: Any
-    replaced: Any
+    replaced: Any  # of a deletion, the SKU
     is_unguarded: bool  # it fell between the hub's read and its write, in a shop without compare-and-set
 
 
@@ -137,7 +137,7 @@ class Catalogue(ShopScenario):
         else:
             with self.erp.transaction() as transaction:
                 transaction.delete("products", {"sku": product["sku"]})
-        self._note(system, number, "exists", False, True)
+        self._note(system, number, "exists", False, product["sku"])
 
     def _note(self, system: str, number: int, field: str, value: Any, replaced: Any) -> None:
         is_unguarded = system == SHOP and self._shop.open_comparisons > 0
@@ -156,11 +156,14 @@ class Catalogue(ShopScenario):
         return next((each for each in self._products(system) if each["sku"].startswith(f"{number}-")), None)
 
     def answer(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
-        """A restored hub asks which of two values is the later one.  The operator knows."""
-        if conflict["kind"] != "manual":
+        """A restored hub asks which of two values is the later one.  The operator knows.
+
+        An answer replaces all edits so far, also those that the hub has yet to read, so it waits for the last.
+        """
+        if conflict["kind"] != "manual" or not self.has_ended:
             return None
         edits = self._edits[int(conflict["key"].partition("-")[0])]
-        return {"side": next(edit.system for edit in reversed(edits) if edit.field == conflict["field"])}
+        return {"value": next(edit.value for edit in reversed(edits) if edit.field == conflict["field"])}
 
     # -- the oracle
 
@@ -204,6 +207,10 @@ def _check_existence(number: int, edits: list[Edit], exists: bool) -> None:
     if not exists and not deletions:
         raise Violation(f"destroyed: nobody has deleted product {number}")
     for deletion in deletions[-1:] if exists else ():
+        renames = [edit for edit in edits if edit.field == "sku" and edit.replaced and edit.system != deletion.system]
+        seen = {deletion.replaced, *(edit.replaced for edit in edits if edit.system == deletion.system)}
+        if renames and renames[-1].value not in seen:
+            continue  # the other system had given the product a SKU that the deleting one never got
         if not any(edit.system != deletion.system and _may_be_later(edit, deletion, edits) for edit in edits):
             raise Violation(f"returned: product {number} exists after {deletion}")
 

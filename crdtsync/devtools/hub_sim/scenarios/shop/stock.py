@@ -121,7 +121,6 @@ class Stock(ShopScenario):
         self._levels = {sku: Level(OPENING_LEVEL) for sku in plan.setup["skus"]}
         self._orders: list[Order] = []  # those of which nothing has been returned
         self._postings: list[Posting] = []
-        self._has_ended = False
         self.writers = {
             "count": self._count,
             "receipt": self._receive,
@@ -200,7 +199,6 @@ class Stock(ShopScenario):
     def heal(self) -> None:
         """After a restore, the tills upload again."""
         super().heal()
-        self._has_ended = True
         if self._restored_at():
             for posting in self._postings:
                 self._upload(posting)
@@ -253,16 +251,16 @@ class Stock(ShopScenario):
     def _order_within_second(self, sku: str, counted: int, moved: int) -> dict[str, Any] | None:
         """The hub asks whether the shop's movements in the second of a count came after it."""
         level = self._levels[sku]
-        if self._has_ended and counted == level.true_level != level.count:  # about the operator's own count
+        if self.has_ended and counted == level.true_level != level.count:  # about the operator's own count
             return {"side": "hub"}
         if counted != level.count or self.world.clock.time() < level.counted_at + 1:
             return None
         later = level.tied_amount()
         if later in (0, moved - counted):
             return {"side": "later" if later else "hub"}
-        if self._has_ended and level.true_level not in (counted, moved):  # only some did, so the stock is counted
+        if self.has_ended and level.true_level not in (counted, moved):  # only some did, so the stock is counted
             return {"value": level.true_level}
-        if self._has_ended:  # that value would choose a side
+        if self.has_ended:  # that value would choose a side
             self._count_again(sku)
         return None
 
