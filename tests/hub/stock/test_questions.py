@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from crdtsync.errors import DiskFull
 from crdtsync.hub.identity.restores import RESTORED
 from crdtsync.hub.store import state
 from tests.hub.stock.shop import Webshop
@@ -64,11 +65,27 @@ def test_a_sale_in_the_second_of_a_count_that_a_person_has_confirmed(world, shop
     assert (world.level(), world.conflicts()) == (78, [])
 
 
+def test_the_question_outlasts_a_failure_just_after_the_sale_is_posted(world, shop, monkeypatch):
+    def fail(*_, **__):
+        raise DiskFull("The disk is full.")
+
+    world.erp("items", sku="A", stock=80)
+    world.sleep(0.3)
+    sell_in_whole_seconds(shop, 2)
+    with monkeypatch.context() as patch, pytest.raises(DiskFull):
+        patch.setattr(world.pipeline.committer, "commit", fail)
+        world.channels["shop"].webhooks("orders")
+    settle(world)
+    (conflict,) = world.conflicts()
+    assert [side["value"] for side in conflict["sides"]] == [78, 80]
+
+
 def test_a_sale_that_the_hub_had_before_the_count_is_part_of_it(world, shop):
     sell_in_whole_seconds(shop, 2)
     world.sync()
     world.sleep(0.3)
     world.erp("items", sku="A", stock=80, event={"time": time.time() + 0.3})
+    settle(world)
     assert (world.level(), world.conflicts()) == (80, [])
 
 

@@ -123,6 +123,8 @@ class MovementReader:
                 found = self._revisions(work, line, goal, arrival.time)
             lines[place] = found[-1].line if found else line
             revisions += found
+            if posted is not None and line.was_posted and not found:
+                self._review_tie(work, line, posted, arrival)
             if not (found or line.amount) and (posted is None or arrival.version != posted.version):
                 self._note_empty_line(work, line, arrival.time)
         for revision in revisions:  # only now, since any line may be refused
@@ -132,6 +134,8 @@ class MovementReader:
         if posted is None or revisions or (version, current) != (posted.version, posted.current):
             # Without `at`, only this row shows that a document is an old one, so it is kept for ever.
             changed_at = work.clock.time() if self._spec.at else math.inf
+            if posted is not None and not revisions and version == posted.version:
+                changed_at = posted.changed_at
             work.late[row_key] = Posted(version, current, changed_at, list(lines.values())).row()
         return list(dict.fromkeys(revision.record.name for revision in revisions))
 
@@ -140,6 +144,15 @@ class MovementReader:
             for line in document.lines:
                 if key := self._records.holder(work, line) or line.key:
                     accounts.note_unknown_order(work, work.record(self._flow.entity, key), document.time)
+
+    def _review_tie(self, work: Work, line: PostedLine, posted: Posted, arrival: Arrival) -> None:
+        """A failure between a post and the merge loses the question about a movement in the second of a count."""
+        record, ledger = work.record(self._flow.entity, line.key), self._locations.ledger(line.location)
+        counted = record.merged.time_of(ledger)
+        if counted // 1 == line.time and counted < posted.changed_at < math.inf and not is_deleted(record):
+            record.touch(())
+            record.caused_by(arrival, self._flow.system)
+            record.note_movement(ledger, 0, line.time)
 
     def _note_empty_line(self, work: Work, line: PostedLine, at: Time) -> None:
         """It may have been sold and cancelled since the hub last looked."""
