@@ -16,6 +16,8 @@ from crdtsync.hub.logs.change_log import ChangeLog, LogPage, SegmentEnd
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import State
 
+COMMIT_SECONDS = 5  # at most, between the version of a change and its commit
+
 
 class Position(Struct, array_like=True, frozen=True):
     """In one segment, by the numbers of its changes."""
@@ -102,9 +104,19 @@ def load_all(store: State) -> dict[str, Cursor]:
 
 
 def may_lack(store: State, cursor: Cursor, version: int) -> bool:
-    """Whether the flow may not have delivered the change that gave a record this version.  Versions are times."""
+    """Whether the flow may not have delivered the change that gave a record this version.
+
+    Versions are times, but those of a busy record run ahead of the clock.  So a later page can have a lower one.
+    """
+    log, last = ChangeLog(store), version / 1e6 + COMMIT_SECONDS
     try:
-        return any(each.version <= version for page in _next_pages(store, cursor) for each in page.changed_records())
+        for segment, end in log.ends(cursor.entity).items():
+            for unread in cursor.pages(log, {segment: end}):
+                if any(each.version <= version for each in unread.page.changed_records()):
+                    return True
+                if unread.page.committed > last:
+                    break
+        return False
     except PageMissing:
         return True
 

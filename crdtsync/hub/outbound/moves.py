@@ -22,6 +22,7 @@ from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import dead_letters
+from crdtsync.hub.logs.standbys import await_standby
 from crdtsync.hub.outbound import spare_keys
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
@@ -214,6 +215,10 @@ class Mover:
         self.notice(list(batch))  # to repeat them if the write fails, and to go on from the keys that it frees
         yield from self._writer.keep_rate(len(batch))
         self._pipeline.state.node.sync()  # the moves, and the end of those that have freed their keys
+        if not self._pipeline.layouts.standing.alone and self._pipeline.config.partition is None:
+            # A successor that knew nothing of these moves would take the rows for those of other records.
+            store, system = self._pipeline.state, self._pipeline.config.systems[self._flow.system]
+            yield from await_standby(store, system, store.bucket.token(), lambda: self._worker.stopping)
         results = self._writer.send(list(batch.values()))  # if it fails, the moves stay stored and are repeated
         self._worker.succeeded()
         with self._pipeline.work() as work:
