@@ -77,7 +77,7 @@ class Restores:
         """Once an event since the restore has shown the field, its changes are edits."""
         if link.known.get(name, UNKNOWN) in (value, UNKNOWN):
             return False
-        is_unseen = link.synced <= self._earlier_since or name in link.versions
+        is_unseen = link.synced <= self._earlier_since or name in link.versions or name in link.pending
         return is_unseen and _hash(record.key, name, value) in self._earlier
 
 

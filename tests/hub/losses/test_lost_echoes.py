@@ -114,3 +114,20 @@ def test_a_page_that_arrives_late_does_not_vouch_for_the_time_that_it_took(site,
     assert site.time.run_until(lambda: site.record("1"), 10)
     assert not site.record("2")
     assert readers[-1].read_until <= erp.journal[-1].time
+
+
+def test_a_reverted_value_does_not_spread_while_a_write_of_its_field_is_under_way(site, pair):
+    erp, branch = pair
+    backup = erp.back_up()
+    execute(erp, "UPDATE items SET name = 'Light'")
+    site.wait(3)
+    erp.restore(backup)
+    site.question()
+    execute(branch, "INSERT INTO items VALUES ('2', 'Desk', 90)")  # its delivery replaces the broken connection
+    site.until(lambda: len(rows(erp)) == 2)
+    erp.idle_seconds = 3  # so that the hub writes before it reads the next edit
+    site.wait(0.5)
+    execute(branch, "UPDATE items SET name = 'Torch' WHERE id = '1'")
+    execute(erp, "UPDATE items SET price = 11 WHERE id = '1'")
+    site.wait(10)
+    assert rows(erp) == rows(branch) == [("1", "Torch", 11), ("2", "Desk", 90)]
