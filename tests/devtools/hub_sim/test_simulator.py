@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from itertools import islice
 
 import msgspec
 import pytest
@@ -12,27 +13,62 @@ from crdtsync.devtools.hub_sim.command import run_seed
 from crdtsync.devtools.hub_sim.plan import FAULTS_MIN, WRITES_MIN, Action, Plan
 from crdtsync.devtools.hub_sim.plants import PLANTS, planted
 from crdtsync.devtools.hub_sim.runner import draw, run
-from crdtsync.devtools.hub_sim.scenarios import ROTATION
+from crdtsync.devtools.hub_sim.scenarios import ROTATION, SCENARIOS
 from crdtsync.devtools.hub_sim.shrink import shrink
 from crdtsync.devtools.sim.campaign import FAULT
 from crdtsync.devtools.sim.shrink import kind_of
 from crdtsync.hub.inbound.source import Source
 
 SEEDS, QUICK_SEEDS, SEEDS_IN_A_LONG_TEST = 1000, 20, 20
-# For each bug, a seed that has found it.  A change to the hub shifts the order of steps, so that another seed of the
-# same scenario may have to.  The test then takes longer, and prints that seed.
-FINDERS = {
-    "repeated-deletion": 81,
-    "newcomers-values": 1,
-    "lost-newcomer": 91,
-    "half-transaction": 0,
-    "stranger": 84,
-    "no-brake": 44,
-    "unpaired-row": 3,
-    "forgotten-return": 18,
-    "repeated-note": 9,
-    "blind-write": 47,
+
+
+def drawn(scenario, is_wanted=lambda plan: True):
+    """The plans of a scenario among the seeds."""
+    seeds = (seed for seed in range(SEEDS) if ROTATION[seed % len(ROTATION)].name == scenario)
+    return filter(is_wanted, map(draw, seeds))
+
+
+def with_fault(scenario, kind):
+    return drawn(scenario, lambda plan: plan.nodes == 1 and any(action.kind == kind for action in plan.actions))
+
+
+def repeating(pattern):
+    """Short plans in which the source changes keys in one way, while commits fail and a copy edits the rows."""
+    plans = drawn("renames", lambda plan: plan.setup["defers_keys"] and not plan.setup["verify_every"])
+    plan = next(plan for plan in plans if plan.nodes == 1)
+    actions = [Action(0.5, "failed store commit", {"node": "a", "seconds": 8}, is_fault=True)]
+    for number in range(6):
+        edit = {"system": "branch", "table": "item", "pick": number, "column": "colour", "value": f"c{number}"}
+        change = {"system": "erp", "pattern": pattern, "picks": [number, 0, 0, 0, 0], "value": f"v{number}"}
+        actions += [Action(1 + number, "edit", edit), Action(1.5 + number, "change keys", change | {"edits": False})]
+    return (replace(plan, seed=seed, actions=actions) for seed in range(SEEDS))
+
+
+# For each bug, its scenario, and plans of which one of the first few finds it.  No single seed would do, since any
+# change to the hub shifts the order of steps.
+BUGS = {
+    "repeated-deletion": ("renames", lambda: repeating("a>b b>gone c>b a>free new>free2")),
+    "newcomers-values": ("renames", lambda: repeating("new>a a>free")),
+    "lost-newcomer": ("renames", lambda: repeating("new>a a>free")),
+    "half-transaction": ("one-way", lambda: drawn("one-way", lambda plan: plan.setup["page_rows"] == 2)),
+    "stranger": ("gate", lambda: with_fault("gate", "wrong address")),
+    "no-brake": ("gate", lambda: with_fault("gate", "purge")),
+    "unpaired-row": ("local-ids", lambda: drawn("local-ids")),
+    "forgotten-return": ("stock", lambda: drawn("stock")),
+    "repeated-note": ("orders", lambda: drawn("orders")),
+    "blind-write": ("catalogue", lambda: drawn("catalogue")),
 }
+
+
+def assert_found(bug, plans):
+    """By a check and no exception, in a plan that passes without the bug."""
+    for plan in plans:
+        with planted(bug):
+            verdict = run(plan)
+        if not verdict.ok and kind_of(verdict.problem).islower() and run(plan).ok:
+            print(verdict.summary())
+            return
+    pytest.fail(f"No plan finds {bug}.")
 
 
 def short_plan(*actions):
@@ -67,18 +103,17 @@ def test_the_hub_keeps_its_promises(seeds):
         assert sum(count for name, count in verdict.counters.items() if name.startswith(FAULT)) >= FAULTS_MIN
 
 
-@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("bug", [plant.name for plant in PLANTS])
-def test_a_planted_bug_is_found(bug):
-    scenario = ROTATION[FINDERS[bug] % len(ROTATION)]
-    others = (seed for seed in range(SEEDS) if ROTATION[seed % len(ROTATION)] is scenario)
-    for seed in (FINDERS[bug], *others):
-        if not (verdict := run_seed(seed, plant=bug)).ok:
-            print(verdict.summary())
-            assert kind_of(verdict.problem).islower(), "a check has to find it, and no exception"
-            assert run_seed(seed).ok, "the seed fails without the bug too"
-            return
-    pytest.fail(f"No seed finds {bug}.")
+def test_a_planted_bug_is_found(bug, monkeypatch):
+    scenario, plans = BUGS[bug]
+    monkeypatch.setattr(SCENARIOS[scenario], "patience", 30)  # systems that stay different fail sooner
+    assert_found(bug, islice(plans(), 40))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", [plant.name for plant in PLANTS])
+def test_the_seeds_find_a_planted_bug(bug):
+    assert_found(bug, drawn(BUGS[bug][0]))
 
 
 def test_a_plan_survives_json():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from functools import partial
 from random import Random
 from typing import Any
@@ -14,7 +14,7 @@ from crdtsync.devtools.hub_sim.scenario import NODE_FAULTS, Draft, Scenario, Vio
 from crdtsync.devtools.hub_sim.scenarios.tables.application import Write
 from crdtsync.devtools.hub_sim.scenarios.tables.copies import last_messages
 from crdtsync.devtools.hub_sim.scenarios.tables.history import Row, present_rows
-from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, SOURCE, Layout
+from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, REFERENCE, SOURCE, Layout
 from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
@@ -96,6 +96,8 @@ class Tables(Scenario):
         database = self.databases.get(action.arguments.get("system", ""))
         if database is not None and database.is_locked:
             return self.afterwards(LOCK_SECONDS, action)
+        if action.kind in LOG_FAULTS[1:] and self.layout.local_ids and not self._has_ids_everywhere():
+            return self.afterwards(0.5, action)  # a database that loses its table of ids stops the hub, by design
         details = " ".join(f"{name}={value}" for name, value in action.arguments.items())
         self.world.trace(f"{'FAULT ' if action.is_fault else ''}{action.kind}: {details}")
         self.world.count(f"{'fault' if action.is_fault else 'action'}: {action.kind}")
@@ -104,6 +106,11 @@ class Tables(Scenario):
         except Refused as error:
             self.world.trace(f"refused: {error}")
         return None
+
+    def _has_ids_everywhere(self) -> bool:
+        """Whether the first copy has reached the last table."""
+        journals = (self.databases[name].journal for name in list(self.databases)[1:])
+        return all(any(change.table == self.layout.tables[-1] for change in journal) for journal in journals)
 
     def afterwards(self, seconds: float, action: Action) -> None:
         self.unfinished += 1
@@ -163,6 +170,8 @@ class Tables(Scenario):
         if conflict["kind"] == "restore":
             self._decisions.restores[system] = self.world.clock.time()
             return {"side": "hub" if self.layout.directions[system] == "both" else system}
+        if conflict["kind"] == "gap" and system == CACHE:
+            self.cache.flush()
         if conflict["kind"] == "gap" and self.layout.directions.get(system) == "out":
             return self._delete_leftovers(self.databases[system], conflict["entity"])
         if LOST_OR_DELETED in conflict["why"]:
@@ -190,13 +199,12 @@ class Tables(Scenario):
         """The operator keeps the rows unless the application has deleted them all."""
         database, table = self.databases[system], conflict["entity"]
         lasting = (each for each in database.journal if each.transaction not in database.undone)
-        deleted = {
-            each.before["tag"] for each in lasting if each.by == "application" and each.before and not each.after
-        }
-        deleted &= {row["tag"] for other in self.databases.values() for row in other.rows(table)}
-        if len(deleted) >= conflict["effects"][0]["rows"]:
+        deleted = {each.before["tag"] for each in lasting if each.by != "accident" and each.before and not each.after}
+        missing = {row["tag"] for other in self.databases.values() for row in other.rows(table)}
+        missing -= {row["tag"] for row in database.rows(table)}
+        if missing <= deleted:
             return system
-        self._decisions.rows |= dict.fromkeys(deleted, self.world.clock.time())
+        self._decisions.rows |= dict.fromkeys(missing & deleted, self.world.clock.time())
         return "hub"
 
     def _choose_row(self, conflict: Mapping[str, Any]) -> dict[str, Any] | None:
@@ -220,7 +228,10 @@ class Tables(Scenario):
             if change.by == "application" and change.after and change.after.get(column) == side["value"]
             if not change.before or change.before[column] != side["value"]
         ]
-        if not edits:
+        if (
+            column == REFERENCE or not edits
+        ):  # the sides of a reference have the hub's keys, which this operator cannot read
+            self._decisions.references = self.world.clock.time()
             return {"side": conflict["sides"][-1]["system"]}
         time, system, _, value = max(edits)
         for row in [edit[2] for edit in edits if edit[0] == time]:  # a transaction gives several rows one value
@@ -240,9 +251,19 @@ class Tables(Scenario):
         for table in self.layout.tables if not self.layout.local_ids else ():
             rows = {str(row["id"]): self._fields(table, row) for row in self._rows_to_copy(table)}
             copies = {CACHE: self.cache.records(table)} if self.layout.has_cache else {}
-            copies |= {FEED: last_messages(self.feed, table)} if self.layout.has_feed else {}
+            copies |= {FEED: self._fed_records(table, rows)} if self.layout.has_feed else {}
             for system, records in copies.items():
                 yield from _compare(system, {key: self._fields(table, row) for key, row in records.items()}, rows)
+
+    def _fed_records(self, table: str, wanted: Container[str]) -> dict[str, Row]:
+        """A restored hub sends no deletion for a record whose creation it has forgotten too."""
+        restores = [fault for fault in self.world.node_faults if fault.kind == "hub restore"]
+        created = {each.write.key: each.time for each in reversed(self.feed.messages) if each.resource == table}
+        return {
+            key: record
+            for key, record in last_messages(self.feed, table).items()
+            if key in wanted or not any(fault.start < created[key] < fault.end for fault in restores)
+        }
 
     def agreed_rows(self) -> dict[str, list[Row]]:
         """What all databases have to have, in the form of `present_rows`."""

@@ -21,6 +21,7 @@ class Decisions:
 
     rows: dict[str, float] = field(default_factory=dict)  # by tag: in favour of one system's row
     restores: dict[str, float] = field(default_factory=dict)  # by system: against what it has after its restore
+    references: float = 0  # in favour of one of two parents, of which the hub had missed one
     values: dict[tuple[str, str, Any], float] = field(default_factory=dict)  # by tag, column and the chosen value
 
 
@@ -54,7 +55,8 @@ class Oracle:
         self._check_not_doubled(tag)
         self._check_deletions(tag)
         self._check_existence(tag)
-        if rows := self._agreed.get(tag):
+        has_returned = any(step.after is None and not step.is_undone for step in self.writes(tag)[-1:])
+        if (rows := self._agreed.get(tag)) and not has_returned:
             for column in self._layout.columns(rows[0]["table"]):
                 self._check_value(tag, column, rows[0][column])
 
@@ -97,21 +99,23 @@ class Oracle:
             if not any(self._causes_of_removal(tag)):
                 raise Violation(f"lost row: {tag} is gone, although nobody has deleted it")
         elif lasting := [step for step in deletions if not (step.is_undone or self._waited_with_reverted_rows(step))]:
-            if not self._may_return(tag):
+            if not all(self._may_return(tag, deletion) for deletion in lasting):
                 raise Violation(f"returned: {tag} exists, although it was deleted in {lasting[0]}")
             self._count("excused: a deleted row was kept")
 
-    def _may_return(self, tag: str) -> bool:
-        """Whether the operator has kept it, or a restored hub cannot know that the deleted row was this one.
-
-        Or the hub has written over a deletion that it had not read, and the log was lost before the echo of that.
-        """
+    def _may_return(self, tag: str, deletion: Step) -> bool:
         copies = [step for step in self.steps[tag] if step.by == "hub" and step.before is None]
-        for deletion in (step for step in self.writes(tag) if step.after is None):
-            there = (each for each in copies if each.system == deletion.system)
-            if any(deletion.time < each.time < (each.missed_at or 0) for each in there):
+        if tag in self._decisions.rows:
+            return True
+        # A restored hub has forgotten that it copied the row.  With local ids, it must have forgotten the deletion too.
+        if any(map(self._is_forgotten, copies)) and (not self._layout.local_ids or self._is_forgotten(deletion)):
+            return True
+        # The log has lost the deletion, and the hub has delivered another system's edit before anybody confirmed it.
+        edits = [step for step in self.writes(tag) if step.after and step.system != deletion.system]
+        for copy in (each for each in copies if each.system == deletion.system and each.time > deletion.time):
+            if copy.missed_at or (deletion.missed_at and any(deletion.time < each.time < copy.time for each in edits)):
                 return True
-        return tag in self._decisions.rows or (not self._layout.local_ids and any(map(self._is_forgotten, copies)))
+        return False
 
     # -- values
 
@@ -121,7 +125,10 @@ class Oracle:
             self._count("field edited in several systems")
         if value == _value_of(edits[-1], column):
             return
-        if edits[-1].time < self._decisions.values.get((tag, column, value), 0) + UNREAD_SECONDS:
+        decided = self._decisions.values.get((tag, column, value), 0)
+        if column == REFERENCE and any(edit.missed_at or self._is_forgotten(edit) for edit in edits[1:]):
+            decided = self._decisions.references
+        if edits[-1].time < decided + UNREAD_SECONDS:
             self._count("excused: the operator chose a value before the hub had read a later one")
         elif any(value == _value_of(edit, column) for edit in self._edits_of_former_rows(tag, column, edits)):
             self._count("excused: a new record has an edit of the deleted one under its key")
