@@ -89,6 +89,10 @@ def backdate_forgotten_insert(route: Route, link: Link, record: Record, names: l
             link.edits[name] = Edit(INITIAL, link.edits[name].value, None, NEVER)
 
 
+def _is_forgotten_write(edit: Edit | None, gap: OpenGap) -> bool:
+    return edit is not None and edit.time == gap.state_time - TICK
+
+
 def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapshot, gap: OpenGap, type: str) -> bool:
     """Note the values of a snapshot that the hub has probably written.  Returns whether there are any."""
     link, merged = work.link(record, route.link_prefix), record.merged.values
@@ -100,6 +104,7 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
         name: value
         for name, value in snapshot.items()
         if name in written and link.known.get(name, UNKNOWN) not in (value, merged.get(name))
+        if not _is_forgotten_write(link.edits.get(name), gap)  # the log has shown that, and so all that follows it
     }
     ours = {name for name in unsure if unsure[name] in (merged.get(name, UNKNOWN), link.pending.get(name, UNKNOWN))}
     others = unsure.keys() - ours - (route.mapper.fields.ledgers if _can_doubt(work, record) else set())

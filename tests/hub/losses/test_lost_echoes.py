@@ -131,3 +131,27 @@ def test_a_reverted_value_does_not_spread_while_a_write_of_its_field_is_under_wa
     execute(erp, "UPDATE items SET price = 11 WHERE id = '1'")
     site.wait(10)
     assert rows(erp) == rows(branch) == [("1", "Torch", 11), ("2", "Desk", 90)]
+
+
+def test_a_restored_hub_takes_an_edit_for_no_echo_of_its_own_delivery(site, pair):
+    erp, branch = pair
+    execute(branch, "UPDATE items SET name = 'Bulb'")
+    site.wait(1)
+    backup = site.cluster.backup("a")
+    for price in range(20, 26):  # until the marks are ahead of the backup
+        execute(erp, f"UPDATE items SET price = {price}")
+        site.wait(0.5)
+    execute(branch, "UPDATE items SET name = 'Light'")
+    erp.idle_seconds = branch.idle_seconds = 0.01
+    site.until(lambda: rows(erp)[0][1] == "Light")
+    execute(erp, "UPDATE items SET name = 'Torch'")
+    site.until(lambda: rows(branch)[0][1] == "Torch")
+    site.kill("a")
+    # The logs begin with the echo of each name, and the branch's is read first.
+    erp.lineage.slots["erp"], branch.lineage.slots["branch"] = len(erp.lineage.log) - 2, len(branch.lineage.log) - 1
+    erp.go_down()
+    site.cluster.restore("a", backup)
+    site.start(flow("branch", extra="verify_every = 0") + flow("erp", extra="verify_every = 0"))
+    erp.come_up()
+    site.wait(20)
+    assert rows(erp) == rows(branch) == [("1", "Torch", 25)]
