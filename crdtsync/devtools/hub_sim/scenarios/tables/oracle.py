@@ -156,7 +156,8 @@ class Oracle:
         for number, edit in enumerate(edits):
             later = [each for each in edits[number + 1 :] if not self._may_be_gone(tag, column, each)]
             later = [each for each in later if each.time > self._decisions.rows.get(tag, 0) + UNREAD_SECONDS]
-            was_missed = edit.missed_at or self._is_forgotten(edit)
+            is_first_value = number == 0  # every other system has got the row with it, or with a later one
+            was_missed = (edit.missed_at or self._is_forgotten(edit)) and not is_first_value
             if not later or (was_missed and all(each.system != edit.system for each in later)):
                 yield edit
 
