@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.links.edit import INITIAL, NEVER, TICK, UNKNOWN
+from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN
 from crdtsync.hub.logs.change_log import Movement
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge import tied_movements
@@ -180,6 +180,8 @@ class Ledgers:
         """Where no system counts, the first level that one reports is the opening count."""
         for route in self._routes:
             link = work.link(record, route.link_prefix)
+            if link.intent is not None and link.intent.values.get(EXISTS) is False:
+                continue  # that level is of a row which the hub is deleting
             if (level := link.known.get(name)) is not None and not (
                 name in link.written and name in record.merged.winners
             ):

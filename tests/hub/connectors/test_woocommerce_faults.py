@@ -8,6 +8,7 @@ import pytest
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.store import state
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import connect, events_of, skus, table  # noqa: F401
@@ -282,6 +283,24 @@ def test_a_deleted_product_can_be_created_again(world, shop):
     world.catch_up()
     assert (prices(shop, "TEA"), world.row("TEA", "sale_price, description")) == (("11", ""), (None, None))
     assert (world.letters(), world.differences()) == ({}, [])
+
+
+def test_a_product_that_is_created_again_during_its_deletion_has_no_old_stock(world, shop, monkeypatch):
+    confirm = Delivery.confirm
+
+    def create_again_first(delivery, items, *rest):
+        if items[0].write.deleted:
+            world.erp.run("INSERT INTO products (id, title, price) VALUES ('TEA', 'Back again', '11')")
+            until(lambda: delivery.worker.pipeline.state.node.get("item:TEA"))
+        return confirm(delivery, items, *rest)
+
+    shop.add_product("TEA", "Tea", "10", 50)
+    world.start(TEXTS.format('"lww"'))
+    shop.shop.now = lambda: int(time.time())
+    monkeypatch.setattr(Delivery, "confirm", create_again_first)
+    world.erp.run("DELETE FROM products WHERE id = 'TEA'")
+    until(lambda: shop.products().get("TEA", {}).get("title") == "Back again")
+    assert shop.products()["TEA"]["stock"] is None
 
 
 def test_a_row_with_the_sku_of_a_variable_product_erases_nothing(world, shop):
