@@ -286,18 +286,18 @@ def test_a_deleted_product_can_be_created_again(world, shop):
 
 
 def test_a_product_that_is_created_again_during_its_deletion_has_no_old_stock(world, shop, monkeypatch):
-    confirm = Delivery.confirm
+    send = Delivery.send
 
-    def create_again_first(delivery, items, *rest):
+    def create_again_first(delivery, items):
         if items[0].write.deleted:
             world.erp.run("INSERT INTO products (id, title, price) VALUES ('TEA', 'Back again', '11')")
             until(lambda: delivery.worker.pipeline.state.node.get("item:TEA"))
-        return confirm(delivery, items, *rest)
+        return send(delivery, items)
 
     shop.add_product("TEA", "Tea", "10", 50)
     world.start(TEXTS.format('"lww"'))
     shop.shop.now = lambda: int(time.time())
-    monkeypatch.setattr(Delivery, "confirm", create_again_first)
+    monkeypatch.setattr(Delivery, "send", create_again_first)
     world.erp.run("DELETE FROM products WHERE id = 'TEA'")
     until(lambda: shop.products().get("TEA", {}).get("title") == "Back again")
     assert shop.products()["TEA"]["stock"] is None
