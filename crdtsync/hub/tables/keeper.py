@@ -27,6 +27,7 @@ log = logging.getLogger("crdtsync.hub")
 
 LOOK_SECONDS = 2.0  # between two looks, or longer if they are slow
 LOOK_SECONDS_MAX = 30.0
+SECONDS_PER_TABLE = 0.1  # or longer if there are many tables
 REST_FACTOR = 25  # times as long as a look has taken
 VANISHED_SECONDS = 10.0  # for which a table may be missing, as in a migration, before it is created again
 WARNINGS_MAX = 50
@@ -69,7 +70,7 @@ class TableKeeper:
                 self.has_begun = True
                 worker.succeeded()
                 rest = REST_FACTOR * (self._pipeline.clock.monotonic() - started)
-                yield min(max(LOOK_SECONDS, rest), LOOK_SECONDS_MAX)
+                yield min(max(LOOK_SECONDS, SECONDS_PER_TABLE * len(self._flows), rest), LOOK_SECONDS_MAX)
         finally:
             while self._model_systems:
                 self._model_systems.popitem()[1].close()

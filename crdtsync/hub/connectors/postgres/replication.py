@@ -36,6 +36,7 @@ PAGE_BYTES = 8 << 20
 FINISHING_MESSAGES = 20  # that a full page takes on top, so that it mostly ends with a COMMIT
 CONFIRM_SECONDS = 1.0
 LOOK_SECONDS = 1.0  # how often to look at the end of the log and at the catalog
+LOOK_SECONDS_PER_TABLE = 0.015  # the same for many tables
 OFFSET_MARGIN = 1 << 36  # scans and writes may have used later versions than the stream
 
 
@@ -109,7 +110,8 @@ class Replication:
                 sync_can_wait = False
             now, changed = time.monotonic(), False
             if now >= look_at or decoder.gaps or decoder.has_new_layout:  # a gap goes before the events after it
-                changed, look_at, decoder.has_new_layout = self._look(), now + LOOK_SECONDS, False
+                changed, decoder.has_new_layout = self._look(), False
+                look_at = now + max(LOOK_SECONDS, LOOK_SECONDS_PER_TABLE * len(decoder.sources))
             acknowledges = now >= confirm_at or not (sync_can_wait and decoder.events)
             if decoder.events or decoder.gaps or changed or (decoder.lsn > stored and now >= confirm_at):
                 stored = decoder.lsn

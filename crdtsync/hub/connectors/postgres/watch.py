@@ -12,7 +12,7 @@ from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import Source
 
 PUBLISH_SECONDS = 5.0  # how often to try the flows that are blocked, and to test the others in full
-SECONDS_PER_TABLE = 0.1  # the same for many tables, while none is blocked
+SECONDS_PER_TABLE = 0.4  # the same for many tables, while none is blocked
 
 
 class Watch:
