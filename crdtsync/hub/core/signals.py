@@ -70,7 +70,7 @@ class Backpressure:
         self._behind.update(flows)
 
     def note_idle(self, flows: Iterable[str]) -> None:
-        """They have caught up, or cannot go on for now."""
+        """These flows have caught up, or have to wait themselves."""
         self._behind.difference_update(flows)
 
     def give_way(self, task: Task) -> Steps[None]:

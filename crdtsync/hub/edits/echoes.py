@@ -113,7 +113,7 @@ def take_lost_echoes(work: Work, route: Route, record: Record, snapshot: Snapsho
     for name in ours:
         link.take_echo(name, unsure[name])
     if may_be_ours and ours and 2 * len(ours) >= len(written):
-        # The other values are edits.  As a row's first values they would lose, and the row would count as created anew.
+        # The other values are edits.  As a row's first values they would lose, and the row would count as a new one.
         link.take_echo(EXISTS, True)
         for name in written - ours:
             link.take_echo(name, link.pending.get(name, merged.get(name)))

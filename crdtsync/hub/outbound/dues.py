@@ -29,7 +29,7 @@ class Due:
     forced: list[str] = field(default_factory=list)  # that an operator or a verification has asked for
     is_all: bool = False  # nothing else was due
     has_more: bool = False  # and it can be taken at once
-    may_have_more: bool = False  # it may not be told of what follows soon
+    may_have_more: bool = False  # the next changes may not wake the loop, so it looks again soon
     # Of a flow that takes part in a window of the change log:
     share: Share | None = None
     rewinder: Rewinder | None = None
