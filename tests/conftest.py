@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import logging
 import os
 import signal
 from collections.abc import Generator, Iterator
@@ -38,6 +39,16 @@ def no_outside_dials(fake_dialer: FakeDialer) -> Iterator[None]:
     yield
     refused = fake_dialer.take_refused()
     assert not refused, f"The test tried to reach hosts outside this machine: {refused}"
+
+
+@pytest.fixture(autouse=True)
+def root_logger() -> Iterator[logging.Logger]:
+    """Undoes what a command that runs in the test's process does to the log, so that later tests capture only their own."""
+    root = logging.getLogger()
+    handlers, level = root.handlers[:], root.level
+    yield root
+    root.handlers = handlers
+    root.setLevel(level)
 
 
 def pytest_report_header() -> str:

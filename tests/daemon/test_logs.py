@@ -8,7 +8,6 @@ import logging
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -24,13 +23,9 @@ PACKAGE = Path(crdtsync.__file__).parent
 
 
 @pytest.fixture(autouse=True)
-def restore_root_logger() -> Iterator[None]:
-    """Restore the root logger after the test."""
-    root = logging.getLogger()
-    before, level = root.handlers[:], root.level
-    root.handlers = []
-    yield
-    root.handlers, root.level = before, level
+def no_handlers(root_logger) -> None:
+    """`configure` would close pytest's."""
+    root_logger.handlers = []
 
 
 def logged(*arguments: Any, level: int = logging.INFO, **options: Any) -> dict[str, Any]:
