@@ -12,7 +12,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-long test-long-store test-long-hub test-long-pure test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect collect-store collect-hub lint mypy types docs proto-check proto build env clean
+.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-long test-long-store test-long-hub test-long-pure test-long-simulator test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect collect-store collect-hub lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -138,6 +138,8 @@ test-pure: $(VENV)/.packages
 # Build the kernels with AddressSanitizer and UBSan in a copy of the tree, and feed them valid and invalid bytes.
 SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
+HUB_ROUTINES := $(foreach name,codec compiled_stages packed settled,tests/hub/test_$(name).py) \
+	$(foreach name,pgoutput postgres_arrays redis_packing,tests/hub/connectors/test_$(name).py)
 test-sanitized: env
 	rm -rf $(SANITIZED) && mkdir -p $(SANITIZED)
 	cp -r crdtsync native tests setup.py pyproject.toml README.md LICENSE $(SANITIZED)
@@ -145,34 +147,50 @@ test-sanitized: env
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
 		$(CURDIR)/$(BIN)/python -m pytest -q -n 2 --dist worksteal tests/kernels tests/rows tests/datatypes tests/system/fuzz \
-		tests/system/hostile tests/hub/test_codec.py tests/hub/test_settled.py tests/hub/connectors/test_pgoutput.py --timeout 3600
+		tests/system/hostile $(HUB_ROUTINES) --timeout 3600
 
-# Every test with all its cases, in four parts that can be run alone. A part that fails does not stop the others.
-# The campaigns of random seeds run this share of their size; at 100 they take many hours.
-LONG_PERCENT ?= 5
-LONG_PARTS := test-sanitized test-long-store test-long-pure test-long-hub
-$(LONG_PARTS): export ALL_CASES := 1
+# What `make test` leaves out, in parts that can be run alone. A part that fails does not stop the others.
+# Campaigns of random seeds run LONG_PERCENT of their size. At 100, all other tests also run, with all their cases.
+LONG_PERCENT ?= 2
+LONG_PARTS := test-long-store test-sanitized test-long-pure test-long-hub test-long-simulator
 $(LONG_PARTS): export LONG_PERCENT := $(LONG_PERCENT)
-EVERY_TEST := CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
+ifeq ($(LONG_PERCENT),100)
+$(LONG_PARTS): export ALL_CASES := 1
+LONG_MARKS := long or not long
+# Left out are load tests of real processes, which the pure kernels only slow, and tests that use no kernels.
+NOT_PURE := browser cli client daemon security web test_style.py test_typing.py \
+	$(addprefix devtools/,bench demo hub_sim maelstrom) $(addprefix system/,floods integration nemesis power) \
+	$(addprefix system/model/,edges placement retirement test_model.py)
+MORE_ON_PURE := $(OUTSIDE_THE_HUB) $(NOT_PURE:%=--ignore tests/%)
+else
+LONG_MARKS := long or fault_matrix
+# The direct callers of the kernels, except those that `test-pure` runs.
+MORE_ON_PURE := $(addprefix tests/,handles released service storage transport node/test_fast_paths.py) \
+	$(addprefix --ignore ,$(ON_PURE:%=tests/%) $(ALONE))
+endif
+LONG_TESTS := ALL_CASES=1 CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m '$(LONG_MARKS)' --timeout 7200
+SIMULATOR := tests/devtools/hub_sim
 test-long:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
 	@$(MAKE) --no-print-directory --keep-going -j1 $(LONG_PARTS)
 
 test-long-store: $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
-	$(EVERY_TEST) -n 3 --dist worksteal $(OUTSIDE_THE_HUB)
-	$(EVERY_TEST) $(ALONE)
+	$(LONG_TESTS) -n 3 --dist worksteal $(OUTSIDE_THE_HUB) --ignore $(SIMULATOR)
+	ALL_CASES=1 CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(ALONE)
 
 test-long-hub: $(VENV)/.kernels $(VENV)/.groceries
-	$(EVERY_TEST) -n 3 --dist loadfile $(HUB) --ignore tests/hub/careless
-	$(EVERY_TEST) -n 3 --dist worksteal tests/hub/careless
+	$(LONG_TESTS) -n 3 --dist loadfile $(HUB) --ignore tests/hub/careless
+	$(LONG_TESTS) -n 3 --dist worksteal tests/hub/careless
 
-# Left out are load tests of real processes, which the pure kernels only slow, and tests that use no kernels.
-NOT_PURE := browser cli client daemon security web test_style.py test_typing.py \
-	$(addprefix devtools/,bench demo hub_sim maelstrom) $(addprefix system/,floods integration nemesis power) \
-	$(addprefix system/model/,edges placement retirement test_model.py)
+# All 1,000 seeds of the hub's simulator, whatever LONG_PERCENT is.
+test-long-simulator: $(VENV)/.kernels $(VENV)/.packages
+	$(LONG_TESTS) -n 2 --dist worksteal $(SIMULATOR)
+
+HUB_ON_PURE := $(addprefix tests/hub/,test_settled.py connectors/test_postgres.py connectors/test_redis.py)
 test-long-pure: $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 3 --dist worksteal $(OUTSIDE_THE_HUB) $(NOT_PURE:%=--ignore tests/%)
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest $(ALONE)
+	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 3 --dist worksteal $(MORE_ON_PURE)
+	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist loadfile $(HUB_ON_PURE)
+	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(ALONE)
 
 $(VENV)/.bench: $(VENV)/.kernels $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation -e '.[bench]'

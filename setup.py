@@ -33,7 +33,8 @@ def extensions() -> list[Extension]:
     # -g0 overrides Python's own -g, which slows the build. Profilers find function names without it.
     flags = ["-O0", "-g", "-UNDEBUG"] if debug else ["-O3", "-g0", "-fno-strict-aliasing"]
     if sanitize:
-        flags = ["-O1", "-g", "-UNDEBUG", "-fno-strict-aliasing", *SANITIZERS]
+        # Optimising the instrumented code, or tracking its variables, takes longer than the tests that run on it.
+        flags = ["-O0", "-g1", "-UNDEBUG", "-fno-strict-aliasing", *SANITIZERS]
     flags.append("-Wno-misleading-indentation")  # this check of Python's -Wall is very slow on files of this size
     link_flags = SANITIZERS if sanitize else []
     declared = [

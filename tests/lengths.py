@@ -1,20 +1,24 @@
 """Scales random tests and fault matrices.
 
-`make test-long` sets ALL_CASES=1 and runs all cases, and other runs take a sample. The campaigns among the long tests
-take hours together, so it also sets LONG_PERCENT, the share of their size that they run.
+`make test` takes a sample of their cases, and ALL_CASES=1 runs all. The campaigns among the long tests take hours
+together, so `make test-long` sets LONG_PERCENT, the share of their size that they run.
 """
 
 from __future__ import annotations
 
 import itertools
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TypeVar
 
 import pytest
 
 ALL_CASES = os.environ.get("ALL_CASES") == "1"
 LONG_PERCENT = int(os.environ.get("LONG_PERCENT", "100"))
 STRIDE = 1 if ALL_CASES else 5
+SEEDS_MIN = 4  # many tests choose their variant by the seed modulo 2, 3 or 4
+
+T = TypeVar("T")
 
 
 def cases(count: int) -> int:
@@ -27,9 +31,19 @@ def first_few(values: Iterable[object], count: int = 1) -> list[object]:
     return [value if at < count else pytest.param(value, marks=pytest.mark.long) for at, value in enumerate(values)]
 
 
-def long_cases(count: int) -> int:
+def long_cases(count: int, at_least: int = 1) -> int:
     """Return how many cases to run of a campaign whose full size is `count`."""
-    return max(1, count * LONG_PERCENT // 100)
+    return max(at_least, count * LONG_PERCENT // 100)
+
+
+def long_share(seeds: Sequence[T]) -> Sequence[T]:
+    """Return the seeds to run of a campaign. Name a seed that has found a fault separately, so that it always runs."""
+    return seeds[: long_cases(len(seeds), SEEDS_MIN)]
+
+
+def long_seeds(seeds: Sequence[int]) -> list[object]:
+    """Return the seeds to run of a campaign as values of a parameter, marked as long tests."""
+    return [pytest.param(seed, marks=pytest.mark.long) for seed in long_share(seeds)]
 
 
 def fault_points() -> Iterator[int]:

@@ -13,6 +13,7 @@ from crdtsync.backup import restore
 from crdtsync.errors import MembershipMisuse, StartingOver
 from crdtsync.membership.records import EVICTED, JOINING, MemberRecord
 from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
+from tests.lengths import long_seeds
 from tests.system.integration.waiting import until
 
 
@@ -128,7 +129,7 @@ def test_two_restores_of_one_backup_coexist_with_their_source(tmp_path: Path) ->
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 30))
+@pytest.mark.parametrize("seed", long_seeds(range(1, 30)))
 def test_two_restores_of_one_backup_coexist_over_many_seeds(tmp_path: Path, seed: int) -> None:
     two_restores(tmp_path, seed)
 

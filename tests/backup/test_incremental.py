@@ -20,6 +20,7 @@ from crdtsync.storage.backup import restore as store_restore
 from crdtsync.storage.backup import snapshot
 from crdtsync.storage.table import encoding
 from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
+from tests.lengths import long_seeds
 from tests.system.integration.waiting import until
 
 
@@ -176,7 +177,7 @@ def test_chain_that_does_not_record_collected_rows_is_rejected(tmp_path: Path, m
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(100, 160))
+@pytest.mark.parametrize("seed", long_seeds(range(100, 160)))
 def test_chain_restores_random_histories_over_many_seeds(tmp_path: Path, seed: int) -> None:
     test_chain_restores_random_histories(tmp_path, seed)
 
@@ -207,7 +208,7 @@ def test_backup_can_build_on_any_earlier_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 40))
+@pytest.mark.parametrize("seed", long_seeds(range(1, 40)))
 def test_backup_can_build_on_any_earlier_one_over_many_seeds(tmp_path: Path, seed: int) -> None:
     check_random_parents(tmp_path, seed)
 

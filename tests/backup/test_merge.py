@@ -19,7 +19,7 @@ from crdtsync.storage.integrity.check import check
 from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
 from tests.backup.test_cluster import agree, listening
 from tests.backup.test_incremental import random_write
-from tests.lengths import first_few
+from tests.lengths import first_few, long_seeds
 from tests.system.integration.waiting import until
 
 
@@ -144,7 +144,7 @@ def test_merge_on_any_member_reaches_the_cluster(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(100, 160))
+@pytest.mark.parametrize("seed", long_seeds(range(100, 160)))
 def test_members_converge_after_a_merge_over_many_seeds(tmp_path: Path, seed: int) -> None:
     test_members_converge_after_a_merge_of_diverged_histories(tmp_path, seed)
 

@@ -28,6 +28,7 @@ from crdtsync.testing import Cluster
 from tests.hub.helpers import flow, ready, system, until
 from tests.hub.schedules import Clock
 from tests.hub.test_settled import Database
+from tests.lengths import long_seeds
 
 KEYS = "JKL"
 DATABASES, QUEUE = "ab", "q"  # the queue's messages are gone once a node has read them
@@ -453,7 +454,7 @@ def play(cluster, clock, seed, format):
     }, old
 
 
-@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=long) for seed in range(3, 200))])
+@pytest.mark.parametrize("seed", [*range(3), *long_seeds(range(3, 200))])
 def test_settled_records_end_right_wherever_expanded_ones_do(pair, clock, seed):
     wrong, side = play(pair, clock, seed, 2)
     assert not any(side.merged(key).store_edits for key in KEYS), "a hub's write has passed for a service's"

@@ -16,6 +16,7 @@ from crdtsync.hub.outbound import moves
 from crdtsync.hub.store import state
 from tests.hub.helpers import flow, ready, rows, system, until
 from tests.hub.renaming import FIELDS, QUICK, Postgres, SQLite
+from tests.lengths import long_seeds
 
 SEEDS = int(os.environ.get("RENAME_SEEDS", "20"))
 KEYS = range(1, 13)
@@ -83,7 +84,7 @@ class Schedule:
             raise Unavailable("The test has interrupted this.")
 
 
-@pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.long] * (n > 0)) for n in range(SEEDS)])
+@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, SEEDS))])
 def test_rows_keep_their_identity(seed, hub, systems, tmp_path, postgres_server, monkeypatch, request):
     def database(name):
         created = postgres_server.create_database()

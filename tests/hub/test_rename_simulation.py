@@ -30,6 +30,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.tasks.worker import Worker
 from tests.hub.helpers import finish, flow
 from tests.hub.schedules import Clock
+from tests.lengths import long_seeds
 
 SEEDS = int(os.environ.get("RENAME_SEEDS", "60"))
 DIRECTIONS = {"erp": "in", "branch": "both", "till": "both", "warehouse": "out", "cache": "out"}
@@ -262,7 +263,7 @@ class World:
         self.is_calm = False
 
 
-@pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.long] * (n > 3)) for n in range(SEEDS)])
+@pytest.mark.parametrize("seed", [*range(4), *long_seeds(range(4, SEEDS))])
 def test_all_tables_agree_and_keep_their_rows(seed, monkeypatch):
     for name in ("ECHO_SECONDS", "REVIEW_SECONDS"):
         monkeypatch.setattr(moves, name, 0)

@@ -12,7 +12,7 @@ from crdtsync.hub.merge import merger, service_edits
 from crdtsync.hub.outbound import items
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
-from tests.lengths import cases
+from tests.lengths import cases, long_seeds, long_share
 
 SEEDS = 200
 NEW_IN_A_SHOP = {"new", "turns", "coarse", "compares", "log", "kills", "lossy"}
@@ -28,9 +28,7 @@ def schedules(monkeypatch):
         yield lambda seeds, hazards=None: (Schedule(node, clock, seed, hazards) for seed in seeds)
 
 
-@pytest.mark.parametrize(
-    "first", [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(SEEDS, 5000, SEEDS))]
-)
+@pytest.mark.parametrize("first", [0, *long_seeds(range(SEEDS, 5000, SEEDS))])
 def test_every_schedule_ends_as_the_policies_say(schedules, first):
     met = set()
     for schedule in schedules(range(first, first + cases(SEEDS))):
@@ -46,7 +44,7 @@ def test_a_new_record_keeps_its_edits_through_kills(schedules):
 
 @pytest.mark.long
 def test_a_new_record_keeps_its_edits_in_many_more_schedules(schedules):
-    for schedule in schedules(range(SEEDS, 1501), NEW_IN_A_SHOP):
+    for schedule in schedules(long_share(range(SEEDS, 1501)), NEW_IN_A_SHOP):
         schedule.run()
 
 

@@ -37,7 +37,7 @@ from crdtsync.node import consumers
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, next_due, packed, system
 from tests.hub.schedules import Clock
-from tests.lengths import cases
+from tests.lengths import cases, long_seeds
 
 KEYS = "JK"
 VALUES = [None, 1, 2, 3, Decimal("4.50"), "five", {"n": 6}]
@@ -230,7 +230,7 @@ def shortcuts(monkeypatch):
 
 
 @pytest.mark.parametrize("name", FILES)
-@pytest.mark.parametrize("first", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(SEEDS, 300, SEEDS))])
+@pytest.mark.parametrize("first", [0, *long_seeds(range(SEEDS, 300, SEEDS))])
 def test_both_forms_agree(play, shortcuts, name, first):
     for seed in range(first, first + cases(SEEDS)):
         expected = list(play(seed, name, 1))

@@ -21,6 +21,7 @@ import crdtsync
 from crdtsync.errors import BucketNotHeld, Closed, IndexFailed, QueryError
 from crdtsync.node.query_source import QuerySource
 from crdtsync.query import copies, engine, feed, tables
+from tests.lengths import long_seeds
 from tests.node.test_edge import Site
 from tests.query.conftest import PRODUCTS, column
 from tests.security.support import until
@@ -382,7 +383,7 @@ def compare(node: crdtsync.Node) -> None:
     assert sums == expected
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 30))])
+@pytest.mark.parametrize("seed", [0, 1, *long_seeds(range(2, 30))])
 def test_results_equal_those_over_items(site: Site, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under random writes, deletions, replication, collection of tombstones and restarts."""
     rng = random.Random(seed)

@@ -9,7 +9,7 @@ import pytest
 
 from crdtsync.errors import LastHolder, MembershipMisuse
 from crdtsync.kernels import row_dead
-from tests.lengths import first_few, long_cases
+from tests.lengths import first_few, long_seeds
 
 from .placed import hold, leave, placed, restart, settle
 
@@ -70,6 +70,6 @@ def test_random_changes_lose_nothing(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3, 3 + long_cases(297)))
+@pytest.mark.parametrize("seed", long_seeds(range(3, 300)))
 def test_many_random_changes_lose_nothing(seed):
     run(seed)

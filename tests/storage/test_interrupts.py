@@ -160,6 +160,7 @@ def idempotent_write(store: Store) -> object:
     return store.idempotency.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
 
 
+@pytest.mark.fault_matrix
 @pytest.mark.parametrize("handler", [raise_interrupted, raise_broken_pipe, raise_stopped])
 @pytest.mark.parametrize(
     "write", [first_write, write_in_the_next_segment, write_in_several_segments, idempotent_write, Store.flush]
@@ -257,6 +258,7 @@ def store_with_gc_horizon(disk: MemoryDisk, table: MemoryMap) -> Store:
     return store
 
 
+@pytest.mark.fault_matrix
 @pytest.mark.parametrize("take", [apply_delta, install_snapshot, full_resync, merge_a_backup, found_cluster])
 def test_interrupt_while_applying_remote_data_keeps_memory_consistent_with_the_wal(take: Callable[..., object]) -> None:
     """Otherwise a write would reuse a merge's dot, or go to a bucket that recovery then replaces."""
@@ -355,6 +357,7 @@ HANDLER_WRITES: list[Callable[[Store], object]] = [
 ]
 
 
+@pytest.mark.fault_matrix
 @pytest.mark.parametrize("caught", [True, False])
 @pytest.mark.parametrize(
     "call",

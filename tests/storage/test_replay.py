@@ -324,6 +324,7 @@ def test_a_cell_that_a_clone_has_sent_is_rescued_instead_of_doubled(
     assert edge.store.counters["rows_rescued"] == 1 and "could not be replayed exactly" in caplog.text
 
 
+@pytest.mark.fault_matrix
 def test_corrupt_notes_cost_a_rescue_file_and_no_crash_loses_it() -> None:
     for point in fault_points():
         edge, server = expired()

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from crdtsync.devtools.sim import __main__ as program
 from crdtsync.devtools.sim.fleet import SEED, SIZES, FleetResult, run_fleet, superlinear
 from crdtsync.devtools.sim.network import Traffic
+from tests.lengths import long_seeds
 
 
 def converged(seed: int, devices: int) -> FleetResult:
@@ -45,6 +46,6 @@ def test_250_devices_converge_with_linear_traffic() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.parametrize("seed", long_seeds(range(1, 21)))
 def test_a_fleet_converges_under_other_faults(seed: int) -> None:
     converged(seed, 25)

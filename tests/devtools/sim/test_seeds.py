@@ -96,7 +96,7 @@ def test_regression_seeds_with_disasters_pass(seed: int) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(DISASTERS_FROM, DISASTERS_FROM + 150, 50))
 def test_seeds_with_rollbacks_and_restores_pass(first: int) -> None:
-    for seed in range(first, first + 50):
+    for seed in range(first, first + long_cases(50, at_least=3)):
         verdict = run(seed)
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
 
@@ -112,7 +112,7 @@ def test_many_more_seeds_pass(first: int) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(FEATURES_FROM, FEATURES_FROM + 500, 50))
 def test_seeds_with_features_pass(first: int) -> None:
-    for seed in range(first, first + 50):
+    for seed in range(first, first + long_cases(50, at_least=3)):
         verdict = run(seed)
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
 
@@ -131,6 +131,6 @@ def with_rare_faults(seed: int) -> Plan:
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(0, 120, 30))
 def test_seeds_with_features_and_rare_faults_pass(first: int) -> None:
-    for seed in range(first, first + 30):
+    for seed in range(first, first + long_cases(30, at_least=3)):
         verdict = run(seed, plan=with_rare_faults(seed))
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])

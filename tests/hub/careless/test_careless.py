@@ -11,6 +11,7 @@ from tests.hub.careless.schedule import Schedule
 from tests.hub.careless.stores import Cache, Search
 from tests.hub.careless.trial import Trial
 from tests.hub.servers.redis import redis_server  # noqa: F401
+from tests.lengths import long_share
 
 QUICK = {3: False, 17: True, 37: False}  # by seed: whether it makes its mistakes, each of which restarts the hub twice
 
@@ -20,7 +21,7 @@ def seeds():
     if not (chosen := os.environ.get("CARELESS_SEEDS")):
         others = [pytest.param(seed, True, marks=pytest.mark.long) for seed in range(100) if not QUICK.get(seed)]
         first, *rest = QUICK.items()  # each takes about a minute
-        return [first, *(pytest.param(*each, marks=pytest.mark.long) for each in rest), *others]
+        return [first, *(pytest.param(*each, marks=pytest.mark.long) for each in rest), *long_share(others)]
     ranges = [part.split("-") for part in chosen.split(",")]
     return [(seed, True) for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
 

@@ -11,6 +11,7 @@ from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.store import state
 from tests.hub.helpers import flow, system
 from tests.hub.stock.world import ERP, LAG, shop_flows
+from tests.lengths import long_seeds
 
 FILE = (
     '[entities.item.fields]\nstock = {{ merge = "ledger"{locations} }}\n'
@@ -124,7 +125,7 @@ class Day:
         return known - sum(amount for is_own, amount in old if is_own and amount < 0)
 
 
-SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 200))]
+SEEDS = [*range(3), *long_seeds(range(3, 200))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -149,7 +150,7 @@ def test_no_shop_is_raised_without_a_cause_and_all_ends_equal(start, shop, other
     assert (shop.level("A") + margin, other.level("A"), world.level(), world.conflicts()) == (stock, stock, stock, [])
 
 
-@pytest.mark.parametrize("seed", [2, 23, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(24, 300))])
+@pytest.mark.parametrize("seed", [2, 23, *long_seeds(range(24, 300))])
 def test_orders_that_are_cancelled_before_they_are_read_cause_no_verdict(start, shop, seed):
     rng = random.Random(seed)
     world = start('[entities.item.fields]\nstock = "ledger"\n' + ERP + shop_flows("shop", 'unexplained = "adjust"'))

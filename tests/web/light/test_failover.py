@@ -10,6 +10,7 @@ import pytest
 
 from crdtsync.node.light import duplicates, upkeep
 from crdtsync.web.api import subscriptions
+from tests.lengths import long_seeds
 from tests.system.integration.waiting import until
 from tests.web.light.device import Device, now_ms, op
 from tests.web.light.servers import PATIENCE, Servers, contents
@@ -196,7 +197,7 @@ class Shop:
         device.write(operation, at=self._time)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 25))])
+@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 25))])
 def test_random_cuts_stops_and_lost_responses(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     shop = Shop(rng)
