@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
 from operator import attrgetter
@@ -14,6 +13,7 @@ from msgspec import Meta, Struct
 
 from crdtsync.hub import default_extension
 from crdtsync.hub.extension import Extension
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.kit.units import Seconds
 
@@ -314,6 +314,11 @@ class HubConfig:
     def folder(self) -> Path:
         return self.path.absolute().parent
 
+    @property
+    def whole(self) -> HubConfig:
+        """The whole file, also if this is only a part of it."""
+        return self.file or self
+
     def flows_of(self, system: str) -> list[Flow]:
         return list(self._flows_by_system.get(system, ()))
 
@@ -322,11 +327,11 @@ class HubConfig:
 
     @cached_property
     def _flows_by_system(self) -> dict[str, list[Flow]]:
-        return _grouped(self.flows, attrgetter("system"))
+        return grouped(self.flows, attrgetter("system"))
 
     @cached_property
     def _flows_by_entity(self) -> dict[str, list[Flow]]:
-        return _grouped(self.flows, attrgetter("entity"))
+        return grouped(self.flows, attrgetter("entity"))
 
     def two_way(self, flow: Flow) -> bool:
         """Whether the hub both reads and writes the records that this flow is about."""
@@ -350,10 +355,3 @@ class HubConfig:
         for secret in sorted(self.secrets, key=len, reverse=True):
             text = text.replace(secret, "***")
         return text
-
-
-def _grouped(flows: list[Flow], name_of: Callable[[Flow], str]) -> dict[str, list[Flow]]:
-    groups: dict[str, list[Flow]] = {}
-    for flow in flows:
-        groups.setdefault(name_of(flow), []).append(flow)
-    return groups

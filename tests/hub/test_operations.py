@@ -18,7 +18,7 @@ from crdtsync.hub.operations.status import backfill_progress, status
 from crdtsync.hub.operations.why import why
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
-from tests.hub import fakes
+from tests.hub import fakes, helpers
 from tests.hub.clock import clock
 from tests.hub.helpers import until
 
@@ -124,6 +124,41 @@ def first(rows):
 def test_a_node_without_a_hub_says_how_to_start_one():
     with crdtsync.open(None) as node, pytest.raises(NotFound, match="crdtsync start"):
         description.find(node)
+
+
+class CountingNode:
+    """Counts the uses of its buckets, each of which is a round trip for a client."""
+
+    def __init__(self, inner, calls):
+        self._inner, self._calls = inner, calls
+
+    def bucket(self, name):
+        return CountingNode(self._inner.bucket(name), self._calls)
+
+    def __getattr__(self, name):
+        self._calls.append(name)
+        return getattr(self._inner, name)
+
+
+def test_status_and_why_take_no_more_round_trips_with_more_tables(hub, systems):
+    def calls_with(tables):
+        text = helpers.system("erp") + helpers.system("shop") + helpers.system("cache")
+        text += "".join(f'[entities.t{number}]\nresource = "t{number}"\n' for number in range(tables))
+        text += "".join(helpers.flow(name, way, entity="*") for name, way in ways.items())
+        running = helpers.ready(hub(text))
+        store, calls = description.find(running.node), []
+        store.bucket.map("t0:A").update({"name": "Kettle"})
+        until(lambda: any(views.sync_state(store, entity="t0")))
+        actions.backfill(store, "cache")
+        until(lambda: all(row["lag"] == 0 for row in status(store)["flows"]))
+        counted = state.State(CountingNode(running.node, calls))
+        assert len(status(counted)["flows"]) == 4 * tables
+        assert why(counted, "t0:A")["state"] == "exists"
+        running.stop()
+        return len(calls)
+
+    ways = {"erp": "in", "shop": "both", "cache": "out"}
+    assert calls_with(2) == calls_with(6)
 
 
 def test_status_follows_an_outage_a_pause_and_a_stop(running, store, systems):

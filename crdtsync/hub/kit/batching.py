@@ -1,4 +1,4 @@
-"""Splits items into batches that are bounded in number or in size."""
+"""Splits items into batches that are bounded in number or in size, or into groups."""
 
 from __future__ import annotations
 
@@ -13,6 +13,13 @@ def chunks(items: Iterable[T], size: int = 200) -> Iterator[list[T]]:
     remaining = iter(items)
     while some := list(islice(remaining, size)):
         yield some
+
+
+def grouped(items: Iterable[T], name_of: Callable[[T], str]) -> dict[str, list[T]]:
+    groups: dict[str, list[T]] = {}
+    for item in items:
+        groups.setdefault(name_of(item), []).append(item)
+    return groups
 
 
 def within_size(

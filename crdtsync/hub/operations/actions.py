@@ -16,7 +16,7 @@ from crdtsync.hub.operations.description import FlowInfo, check_key, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
 from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
-from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
+from crdtsync.hub.operations.status import REDELIVERIES, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.records.work import Work
@@ -43,7 +43,8 @@ def pause(store: State, name: str, *, by: str = "") -> list[str]:
     for number in partitions_with(hub, name):
         in_partition(store, number, pause, name, by=by)
     unread, everyone = {flow.system for flow in flows if flow.inbound}, [*hub.flows, *hub.partitioned_flows]
-    return [flow.name for flow in everyone if flow in flows or (flow.inbound and flow.system in unread)]
+    paused = {flow.name for flow in flows}
+    return [flow.name for flow in everyone if flow.name in paused or (flow.inbound and flow.system in unread)]
 
 
 def resume(store: State, name: str) -> list[str]:
@@ -94,7 +95,7 @@ def _deliver_all(store: State, flow: FlowInfo) -> None:
     for keys in chunks(record_keys(store, flow.entity), min(flow.batch_size, 1000)):
         deliver_again(store, flow.name, keys)
         total += len(keys)
-    store.rows.put(backfill_key(flow.name, "out"), {"id": store.clock.unique_id(), "total": total, "started": started})
+    store.rows.put(REDELIVERIES + flow.name, {"id": store.clock.unique_id(), "total": total, "started": started})
 
 
 def deliver_again(store: State, flow: str, keys: list[str]) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from functools import cached_property
+from operator import attrgetter
 from typing import Any
 
 import msgspec
 
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.errors import NotFound, Rejected
@@ -26,7 +29,7 @@ class FlowInfo(Flow, forbid_unknown_fields=False):
     fingerprint: str = ""
 
 
-class Description(msgspec.Struct):
+class Description(msgspec.Struct, dict=True):
     """A hub file without the settings of its systems."""
 
     entities: dict[str, Entity]
@@ -64,13 +67,20 @@ class Description(msgspec.Struct):
         """The defaults for a field that the file does not declare."""
         return self.entities.get(entity, Entity()).fields.get(name) or Field()
 
+    @cached_property
+    def _flows_by_entity(self) -> dict[str, list[FlowInfo]]:
+        return grouped(self.flows, attrgetter("entity"))
+
+    def flows_about(self, entity: str) -> list[FlowInfo]:
+        return self._flows_by_entity.get(entity, [])
+
     def readers(self, entity: str) -> list[FlowInfo]:
         """The flows whose edits are merged, in the order of their systems in the file."""
-        found = [f for f in self.flows if f.entity == entity and f.inbound and not f.movements and not f.dry_run]
+        found = [flow for flow in self.flows_about(entity) if flow.inbound and not (flow.movements or flow.dry_run)]
         return sorted(found, key=lambda flow: list(self.systems).index(flow.system))
 
     def writers(self, entity: str) -> list[FlowInfo]:
-        return [flow for flow in self.flows if flow.entity == entity and flow.outbound and not flow.dry_run]
+        return [flow for flow in self.flows_about(entity) if flow.outbound and not flow.dry_run]
 
     def mapper(self, flow: FlowInfo) -> Mapper:
         """For the choice of fields only: it runs none of the user's code."""

@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import json
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
-from types import NoneType
-from typing import Any
+from types import NoneType, SimpleNamespace
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import chunks as chunks
 from crdtsync.hub.kit.waiting import looks
-from crdtsync.hub.store import codec, state
+from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import MASK, masked
-from crdtsync.hub.store.state import Rows, State
+from crdtsync.hub.store.state import State
 from crdtsync.support.clock import Clock
+
+if TYPE_CHECKING:
+    from crdtsync import Bucket, Item
 
 Row = dict[str, Any]  # of a result, ready for JSON
 
+ABSENT = SimpleNamespace(value=None)  # in place of a register
 YEAR_10000 = 253_402_300_800
 SHOWN_DEPTH_MAX = 40  # more than a record can have, and less than the limits of common JSON parsers
 
@@ -76,18 +81,26 @@ def wait_until(clock: Clock, condition: Callable[[], Any], deadline: float) -> b
     return any(condition() for _ in looks(deadline - clock.monotonic(), clock=clock))
 
 
-class ListedRows(Rows):
-    """Has read all rows under some prefixes, so that asking for those of each flow costs no round trip."""
+class ListedBucket:
+    """Stands in for a bucket.  It has listed some prefixes, so that asking about each flow costs no round trip."""
 
-    def __init__(self, rows: Rows, *prefixes: str) -> None:
-        super().__init__(rows.bucket, rows.clock)
-        self._prefixes = prefixes
-        self._listed = {item.key: item.value for prefix in prefixes for item in rows.bucket.items(prefix)}
+    def __init__(self, bucket: Bucket, with_values: tuple[str, ...], keys_only: tuple[str, ...] = ()) -> None:
+        self._bucket, self._with_values, self._keys_only = bucket, with_values, keys_only
+        self._items = {item.key: item for prefix in with_values for item in bucket.items(prefix)}
+        self._keys = sorted([*self._items, *(key for prefix in keys_only for key in bucket.keys(prefix))])
 
-    def get(self, key: str, default: Any = None) -> Any:
-        (packed,) = self.packed(key, [""])
-        return default if packed is None else codec.unpack(packed)
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._bucket, name)
 
-    def packed(self, prefix: str, keys: Iterable[str]) -> list[bytes | None]:
-        is_listed = prefix.startswith(self._prefixes)
-        return [self._listed.get(prefix + key) for key in keys] if is_listed else super().packed(prefix, keys)
+    def keys(self, prefix: str) -> Iterable[str]:
+        if not prefix.startswith(self._with_values + self._keys_only):
+            return self._bucket.keys(prefix)
+        return self._keys[bisect_left(self._keys, prefix) : bisect_left(self._keys, prefix + "\U0010ffff")]
+
+    def items(self, prefix: str) -> Iterable[Item]:
+        is_listed = prefix.startswith(self._with_values)
+        return [self._items[key] for key in self.keys(prefix)] if is_listed else self._bucket.items(prefix)
+
+    def lwwregister(self, key: str) -> Any:
+        """Only for its `value`."""
+        return self._items.get(key, ABSENT) if key.startswith(self._with_values) else self._bucket.lwwregister(key)

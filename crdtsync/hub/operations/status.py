@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import copy
 from collections import Counter, defaultdict
-from typing import Any
+from collections.abc import Iterator
+from typing import Any, cast
 
 from crdtsync import errors
 from crdtsync.hub.gate.claims import WITHHELD
@@ -17,14 +18,15 @@ from crdtsync.hub.operations import health, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.partitions import in_partition
-from crdtsync.hub.operations.reading import ListedRows, backlog, instant
+from crdtsync.hub.operations.reading import ListedBucket, Row, backlog, instant
 from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.store import state
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import Rows, State
 
-Row = dict[str, Any]
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
-OF_EACH_FLOW = (state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.GAPS, OUTDATED, WITHHELD)
+OF_EACH_FLOW = (
+    state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.SEGMENTS, state.GAPS, OUTDATED, WITHHELD,
+)  # fmt: skip
 CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
 
 
@@ -43,13 +45,9 @@ def runner_of(beats: dict[str, Row], role: str) -> str:
     return max(nodes, key=lambda node: beats[node]["time"], default="")
 
 
-def backfill_key(flow: str, direction: str) -> str:
-    return (REDELIVERIES if direction == "out" else state.BACKFILLS) + flow
-
-
 def backfill_progress(store: State, flow: str, direction: str) -> Row | None:
     """Of a flow's latest backfill: id, state (running or done), done, total (None if unknown) and started."""
-    row = store.rows.get(backfill_key(flow, direction))
+    row = store.rows.get((REDELIVERIES if direction == "out" else state.BACKFILLS) + flow)
     if row is None:
         return None
     if direction == "out":
@@ -78,15 +76,26 @@ def _is_held(store: State) -> bool:
         return False
 
 
-def outbound_lags(store: State, hub: Description) -> dict[str, Lag]:
+def outbound_lags(store: State, flows: list[FlowInfo]) -> dict[str, Lag]:
     """By flow, for those that have begun to deliver."""
-    consumers, lags = {info.name: info for info in store.node.consumers(bucket=store.name)}, {}
-    for flow in hub.flows:
-        if flow.outbound and (cursor := cursors.load(store, flow.name, flow.fingerprint)) is not None:
+    lags, by_consumer = {}, {}
+    for flow in (flow for flow in flows if flow.outbound):
+        if (cursor := cursors.load(store, flow.name, flow.fingerprint)) is not None:
             lags[flow.name] = cursors.lag(store, cursor)
-        elif (info := consumers.get(flow.consumer)) is not None:
-            lags[flow.name] = Lag(info.lag, info.committed_seconds_ago if info.lag else 0)
+        else:
+            by_consumer[flow.consumer] = flow.name
+    for info in store.node.consumers(bucket=store.name) if by_consumer else ():
+        if info.name in by_consumer:
+            lags[by_consumer[info.name]] = Lag(info.lag, info.committed_seconds_ago if info.lag else 0)
     return lags
+
+
+def _with_listed_rows(store: State) -> State:
+    listed: Any = copy.copy(store)
+    logs: Any = ListedBucket(store.logs.bucket, (state.VERIFIED,), keys_only=(state.QUEUES,))
+    listed.bucket = ListedBucket(store.bucket, OF_EACH_FLOW)
+    listed.rows, listed.logs = Rows(listed.bucket, store.clock), Rows(logs, store.clock)
+    return cast(State, listed)
 
 
 def status(store: State) -> Row:
@@ -96,14 +105,13 @@ def status(store: State) -> Row:
     person.  `state` is `failing` with a problem, `degraded` with a warning, and otherwise `healthy`.  A hub that has
     partitions also lists `partitions`, and everything else includes them.
     """
-    store = copy.copy(store)
-    store.rows, store.logs = ListedRows(store.rows, *OF_EACH_FLOW), ListedRows(store.logs, state.VERIFIED)
+    store = _with_listed_rows(store)
     hub, beats, now = describe(store), heartbeats(store), store.clock.time()
-    places, losses = [], []
+    letters, by_system, losses = Counter[tuple[str, str]](), Counter[str](), []
     for _, row in store.rows.items(state.DEAD_LETTERS):
-        places.append((row["system"], row["flow"], row["kind"]))
+        letters[row["flow"], row["kind"]] += 1
+        by_system[row["system"]] += 1
         losses += [row] if row.get("lost") else []
-    letters, by_system = Counter(place[1:] for place in places), Counter(place[0] for place in places)
     conflicts, disputed, undated, doubts = [], 0, 0, []
     asked: dict[str, list[Row]] = defaultdict(list)  # by flow, the conflicts that its verification does not show
     for _, row in store.rows.items(state.OPEN_CONFLICTS):
@@ -113,7 +121,7 @@ def status(store: State) -> Row:
         if row["kind"] in health.QUESTIONS:
             asked[row["flow"]].append(row)
         doubts += [f"{row['reason']} See: crdtsync hub conflicts show {row['id']}"] if row["kind"] == "identity" else []
-    lags = outbound_lags(store, hub)
+    lags = outbound_lags(store, hub.flows)
     systems, flows = [], []
     for name, system in hub.systems.items():
         node, (inbox, oldest) = runner_of(beats, name), backlog(store, queues.inbox(name))
@@ -127,8 +135,7 @@ def status(store: State) -> Row:
             if flow.outbound:
                 row = _outbound(store, flow, beat, lags.get(flow.name))
                 flows.append(row | {"dead_letters": letters[flow.name, "delivery"]})
-    _add_health(store, hub, beats, flows, asked)
-    _add_missed_changes(store, hub, beats, flows, losses)
+    _add_health(store, hub, beats, flows, asked, losses)
     found = {
         "bucket": store.name,
         "nodes": [_node(name, beat) for name, beat in beats.items()],
@@ -179,39 +186,41 @@ def _add_shared_streams(found: Row, hub: Description, beats: dict[str, Row]) -> 
 
 
 def _add_health(
-    store: State, hub: Description, beats: dict[str, Row], flows: list[Row], asked: dict[str, list[Row]]
+    store: State,
+    hub: Description,
+    beats: dict[str, Row],
+    flows: list[Row],
+    asked: dict[str, list[Row]],
+    losses: list[Row],
 ) -> None:
-    """Give each flow's row its `verification`, and the reasons for which it is `degraded`."""
+    """Give each flow's row its `verification`, and the reasons for which it is `degraded`.  `losses` are dead letters."""
     specs, latencies = {flow.name: flow for flow in hub.flows}, health.latencies(store)
     workers = {name for beat in beats.values() for name in beat["workers"]}
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
     for row in flows:
         flow = specs[row["name"]]
-        sources = [each.system for each in hub.flows if each.inbound and each.entity == flow.entity]
+        sources = [each.system for each in hub.flows_about(flow.entity) if each.inbound]
         polled_every = max((polled.get(system, 0) for system in sources), default=0)
         row["verification"] = health.verification_of(store, hub, flow)
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
         health.add_questions(store, row, flow, asked.get(flow.name, []))
+        if flow.deliver == "changes":
+            row["degraded"] += _missed_changes(store, hub, beats, flow, losses)
 
 
-def _add_missed_changes(
-    store: State, hub: Description, beats: dict[str, Row], flows: list[Row], losses: list[Row]
-) -> None:
-    """Degrade each flow that is to deliver every change, and does not.  `losses` are dead letters."""
-    specs = {flow.name: flow for flow in hub.flows if flow.deliver == "changes"}
-    for row in flows:
-        if (flow := specs.get(row["name"])) is None:
-            continue
-        reasons = row["degraded"]
-        reasons += [f"{loss['reason']} See dead letter {loss['id']}." for loss in losses if loss["flow"] == flow.name]
-        if health.has_fallen_behind(store, flow):
-            reasons.append("The change log has lost changes that the flow has not sent. See [hub.retention].")
-        for source in hub.readers(flow.entity):
-            if runner_of(beats, source.system) not in ("", runner_of(beats, MERGE)):
-                reasons.append(
-                    f"{source.system} is not read by the node that merges, so changes in quick succession may arrive "
-                    "as one. Give the systems the same `nodes`."
-                )
+def _missed_changes(
+    store: State, hub: Description, beats: dict[str, Row], flow: FlowInfo, losses: list[Row]
+) -> Iterator[str]:
+    """Why a flow that is to deliver every change does not."""
+    yield from (f"{loss['reason']} See dead letter {loss['id']}." for loss in losses if loss["flow"] == flow.name)
+    if health.has_fallen_behind(store, flow):
+        yield "The change log has lost changes that the flow has not sent. See [hub.retention]."
+    for source in hub.readers(flow.entity):
+        if runner_of(beats, source.system) not in ("", runner_of(beats, MERGE)):
+            yield (
+                f"{source.system} is not read by the node that merges, so changes in quick succession may arrive "
+                "as one. Give the systems the same `nodes`."
+            )
 
 
 def _node(name: str, beat: Row) -> Row:

@@ -68,9 +68,10 @@ def _event_payload(stored: Any) -> Any:
 def sync_state(store: State, *, entity: str = "", key: str = "", system: str = "", status: str = "") -> Iterator[Row]:
     """One row for each record and each system that has it or should have it, in the order of the keys."""
     hub = describe(store)
-    lags = outbound_lags(store, hub)
+    names = [hub.entity(entity).name] if entity else list(hub.entities)
+    lags = outbound_lags(store, [flow for name in names for flow in hub.writers(name) if not flow.two_way])
     failed = {name.removeprefix(state.DEAD_LETTERS) for name in store.bucket.keys(state.DEAD_LETTERS + "d")}
-    for name in [hub.entity(entity).name] if entity else hub.entities:
+    for name in names:
         flows = [*hub.writers(name), *(flow for flow in hub.readers(name) if not flow.two_way)]
         flows = [flow for flow in flows if system in ("", flow.system)]
         mappers = {flow.name: hub.mapper(flow) for flow in flows}
