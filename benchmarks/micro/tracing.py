@@ -34,6 +34,7 @@ from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.outbound.batches import Batches
 from crdtsync.hub.outbound.flows import OutboundFlows
 from crdtsync.hub.outbound.loop import DeliveryLoop
+from crdtsync.hub.tasks.worker import WorkerContext
 
 EVENTS, PAGE = 500, 100
 POLICIES = {"mirrored": "lww", "merged": "max"}
@@ -88,11 +89,14 @@ def measure(text: str) -> float:
     with tempfile.TemporaryDirectory() as folder, crdtsync.open(folder) as node:
         pipeline = Pipeline(node, config, spans) if spans else Pipeline(node, config)
         intake = Intake(pipeline, "source")
-        flows = OutboundFlows(
-            pipeline, "target", Source(pipeline, "target"), None, lambda _: None, WholeDocuments(pipeline)
+        context, compounds = (
+            WorkerContext(config, pipeline.state, pipeline.stats),
+            WholeDocuments(config, pipeline.state),
         )
+        source = Source(pipeline, context, "target")
+        flows = OutboundFlows(pipeline, context, "target", source, None, lambda _: None, compounds)
         delivery = flows.deliveries["target.item"]
-        loop = DeliveryLoop(pipeline, delivery.worker, [delivery], Batches(pipeline))
+        loop = DeliveryLoop(delivery.worker, [delivery], Batches(pipeline.state.rows))
         if spans:
             spans.tracer.open()
         started = time.process_time()

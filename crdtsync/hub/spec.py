@@ -338,6 +338,11 @@ class HubConfig:
         same = [f for f in self.flows_about(flow.entity) if f.link == flow.link and not f.movements]
         return any(f.inbound for f in same) and any(f.outbound for f in same)
 
+    def has_personal_data(self, system: str) -> bool:
+        """Whether a system's raw events can hold any: it touches an entity with personal fields, whichever it maps."""
+        file = self.file or self  # another partition may have that entity
+        return any(file.entities[flow.entity].has_personal_fields for flow in file.flows_of(system))
+
     def model_of(self, flow: Flow) -> Flow | None:
         """The flow that reads the table which `table_like` stands for."""
         readers = (each for each in self.flows_about(flow.entity) if each.inbound and not each.movements)

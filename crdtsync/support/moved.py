@@ -36,6 +36,7 @@ MOVED = {
     "hub.connectors.table_sources": "hub.connectors.sql.table_sources",
     "hub.expressions": "hub.kit.expressions",
     "hub.ids.customers": "hub.commerce.customers.pairing",
+    "hub.inbound.collected": "hub.inbound.streams",
     "hub.inbound.customers": "hub.commerce.customers.recognition",
     "hub.inbound.documents": "hub.commerce.orders.stage",
     "hub.json_null": "hub.kit.json_null",

@@ -5,8 +5,10 @@ import dataclasses
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.logs import cursors
+from crdtsync.hub.logs.event_log import EventLog
 from crdtsync.hub.runtime import merging
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.tasks.worker import Worker, WorkerContext
 from tests.hub.clock import clock
 
 
@@ -65,7 +67,7 @@ def rows(running, prefix):
 
 def events(running):
     """Oldest first."""
-    return [entry for *_, entries in reversed(list(running.pipeline.event_log.pages())) for entry in entries]
+    return [entry for *_, entries in reversed(list(EventLog(running.pipeline.state).pages())) for entry in entries]
 
 
 def next_due(backlog):
@@ -84,3 +86,9 @@ def finish(steps):
             next(steps)
         except StopIteration as end:
             return end.value
+
+
+def worker_for(pipeline, name="retention", flow=None):
+    """One that is never started, for a test that steps a job itself."""
+    context = WorkerContext(pipeline.config, pipeline.state, pipeline.stats)
+    return Worker(context, name, print, flow.system if flow else "", [flow] if flow else None)

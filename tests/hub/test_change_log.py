@@ -23,11 +23,10 @@ from crdtsync.hub.records.stored import is_settled, read_version
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import is_sealed
 from crdtsync.hub.tasks.steps import Signal
-from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
 from crdtsync.service.server import serve
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, next_due, ready, rows, settle, system, until
+from tests.hub.helpers import flow, next_due, ready, rows, settle, system, until, worker_for
 
 EMAIL = "ada@example.org"
 PII_KEY = f'pii_key = "{base64.b64encode(bytes(32)).decode()}"'
@@ -198,7 +197,7 @@ class Steps:
         return [key for keys in iter(self.deliver, None) for key in keys]
 
     def sweep(self):
-        Retainer(self.pipeline)._changes(Worker(self.pipeline, "retention", print))
+        Retainer(self.pipeline)._changes(worker_for(self.pipeline))
 
 
 @pytest.fixture

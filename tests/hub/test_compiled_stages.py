@@ -19,6 +19,7 @@ from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.logs.event_log import EventLog
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.outbound.one_way import OneWay
@@ -118,7 +119,7 @@ def test_the_express_shortcut(name, first, odd, last, packs):
             usual = [packed(event) if packs and express else event for event in (*first, *last)]
             intake.apply([*sorted(usual[: len(first)], key=attrgetter("version")), odd, *usual[len(first) :]], ORIGIN)
             changes = [replace(change, version=0, time=0) for change in pipeline.change_log.changes("item")]
-            entries = [entry for *_, page in pipeline.event_log.pages() for entry in page]
+            entries = [entry for *_, page in EventLog(pipeline.state).pages() for entry in page]
             return repr((list(node.items("item:")), changes, entries)), pipeline.stats.totals().outcomes
 
     assert effects(express=True) == effects(express=None)

@@ -97,7 +97,7 @@ class Side:
         return Work(self.pipeline.state).record("item", key).merged
 
     def copied(self):
-        return list(self.pipeline.copies.pages())
+        return list(self.pipeline.committer.copies.pages())
 
 
 class World:
@@ -274,7 +274,9 @@ def test_an_erasure_holds_and_leaves_no_copy(world, in_order):
     world.finish(world.new)
     assert world.everywhere(world.new) is None
     assert world.new.merged("K").erased
-    rows = [row for copy in world.new.pipeline.copies.read("", "") for _, key, row in copy.records() if key == "K"]
+    rows = [
+        row for copy in world.new.pipeline.committer.copies.read("", "") for _, key, row in copy.records() if key == "K"
+    ]
     assert rows and not any(b"Anna" in row for row in rows if row)
 
 
@@ -379,10 +381,12 @@ def test_a_late_row_of_a_link_does_not_replace_a_newer_settled_link(world):
 
 def test_copies_that_exceed_a_row_are_divided(world):
     rows = {f"~hub/e/item/m/{key}": random.Random(key).randbytes(600_000) for key in KEYS}
-    pages = world.new.pipeline.copies.rows_to_append([copies.Copy("item", rows)], has_settled_links=False)
+    pages = world.new.pipeline.committer.copies.rows_to_append([copies.Copy("item", rows)], has_settled_links=False)
     for key, page in pages.items():
         world.new.bucket.lwwregister(key).set(page)
-    assert {key: row for copy in world.new.pipeline.copies.read("node1", "") for key, row in copy.rows.items()} == rows
+    assert {
+        key: row for copy in world.new.pipeline.committer.copies.read("node1", "") for key, row in copy.rows.items()
+    } == rows
 
 
 @pytest.mark.parametrize(

@@ -27,8 +27,7 @@ from crdtsync.hub.outbound.loop import DeliveryLoop
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.worker import Worker
-from tests.hub.helpers import finish, flow
+from tests.hub.helpers import finish, flow, worker_for
 from tests.hub.schedules import Clock
 from tests.lengths import long_seeds
 
@@ -143,16 +142,15 @@ class World:
 
     def loop_of(self, route):
         pipeline, table = self.pipeline, self.tables[route.flow.system]
-        worker = Worker(pipeline, route.flow.name, print, route.flow.system, [route.flow])
+        worker = worker_for(pipeline, route.flow.name, route.flow)
         planner, dues = (
             (TwoWay if route.two_way else OneWay)(pipeline, route),
             DueRecords(pipeline, route, takes_windows=False, has_run=False),
         )
-        parts = FlowParts(
-            pipeline, route, table, worker, FirstCopy(pipeline, route, has_run=False), planner, dues, False, [], []
-        )
+        first_copy = FirstCopy(self.config, pipeline.state, route, list(pipeline.routes.values()), has_run=False)
+        parts = FlowParts(pipeline, route, table, worker, first_copy, planner, dues, False, [], [])
         delivery = self.backlogs.enter_context(closing(Delivery(parts)))
-        return DeliveryLoop(pipeline, worker, [delivery], Batches(pipeline)), delivery
+        return DeliveryLoop(worker, [delivery], Batches(pipeline.state.rows)), delivery
 
     # -- the hub
 
@@ -406,7 +404,7 @@ def test_a_transaction_stays_open_if_a_commit_fails_after_its_change_of_key(worl
         commit(committer, work, **keywords)
 
     monkeypatch.setattr(Committer, "commit", failing_at_the_position)
-    transactions = WholeTransactions(world.pipeline, "erp", world.intakes["erp"])
+    transactions = WholeTransactions(world.pipeline.lock, world.pipeline.boundaries, "erp", world.intakes["erp"])
     with pytest.raises(Unavailable):
         transactions.apply(Page(erp.log[erp.read :]), Origin("stream", world.clock.tick()), {"position": 1})
     assert world.node.get("item:4")

@@ -198,7 +198,7 @@ def test_a_chain_and_a_new_record_under_the_old_key_reach_a_target_that_was_paus
     running, erp = start(till, "out"), systems["erp"]
     store = running.pipeline.state
     actions.pause(store, "till")
-    until(lambda: running.pipeline.paused(running.config.flows[-1]))
+    until(lambda: running.pipeline.state.is_paused(running.config.flows[-1].name))
     rename(erp, ("1", "5"))
     rename(erp, ("5", "6"))
     erp.put("1", name="Rug")

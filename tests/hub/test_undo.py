@@ -16,12 +16,11 @@ from crdtsync.hub.operations.history import history
 from crdtsync.hub.operations.selection import Selection
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep import retention
 from crdtsync.service.server import serve
 from crdtsync.testing import Cluster
 from tests.hub.clock import clock
-from tests.hub.helpers import flow, ready, settle, system, until
+from tests.hub.helpers import flow, ready, settle, system, until, worker_for
 from tests.hub.test_renames import rename
 from tests.web.hub_world import token_for
 from tests.web.serving import served
@@ -398,7 +397,7 @@ def test_an_undo_beyond_the_logs_retention_is_refused_and_says_how_far_it_reache
     assert w.everywhere("K", "price") == 4
     next_month = clock.time() + 30 * 86400
     monkeypatch.setattr(w.store.clock, "time", lambda: next_month)
-    list(retention.Retainer(w.running.pipeline)._undos(Worker(w.running.pipeline, "retention", print)))
+    list(retention.Retainer(w.running.pipeline)._undos(worker_for(w.running.pipeline)))
     assert undo_log.request(w.store, outcome["id"]) is None and not undo_log.outcome(w.store, outcome["id"]).parts
 
 

@@ -9,10 +9,9 @@ import pytest
 from crdtsync.hub.connectors.standard_webhooks import Verifier
 from crdtsync.hub.operations import views
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.worker import Worker
 from crdtsync.hub.upkeep.retention import Retainer
 from tests.hub.clock import clock
-from tests.hub.helpers import until
+from tests.hub.helpers import until, worker_for
 from tests.hub.test_operations import KEY
 from tests.hub.test_sync import TWO_WAY
 
@@ -25,7 +24,7 @@ def count(rows, prefix):
 
 def sweep(pipeline, days_later, monkeypatch):
     """One pass of retention, with its clock ahead."""
-    now, worker = clock.time(), Worker(pipeline, "retention", lambda _: None)
+    now, worker = clock.time(), worker_for(pipeline)
     with monkeypatch.context() as patch:
         patch.setattr(pipeline.clock, "time", lambda: now + days_later * DAY)
         list(Retainer(pipeline).run(worker))

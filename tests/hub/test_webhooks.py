@@ -17,6 +17,7 @@ from crdtsync.errors import ListenFailed
 from crdtsync.hub import parse
 from crdtsync.hub.connectors.standard_webhooks import sign
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.signals import Backpressure
 from crdtsync.hub.inbound import inbox, webhooks
 from crdtsync.hub.store import state
 from tests.hub import fakes
@@ -91,7 +92,7 @@ async def status_of(app, body, **scope):
 
 def test_each_silent_sender_times_out_and_other_cancellations_pass(pipeline, monkeypatch):
     monkeypatch.setattr(webhooks, "BODY_SECONDS", 0.02)
-    app = webhooks.WebhookApp(pipeline)
+    app = webhooks.WebhookApp(pipeline, Backpressure())
 
     async def main():
         first, cancelled = (asyncio.create_task(status_of(app, b"")) for _ in range(2))
@@ -107,7 +108,7 @@ def test_each_silent_sender_times_out_and_other_cancellations_pass(pipeline, mon
 
 
 def test_requests_that_arrive_together_share_a_row(pipeline):
-    app = webhooks.WebhookApp(pipeline)
+    app = webhooks.WebhookApp(pipeline, Backpressure())
 
     async def main():
         return await asyncio.gather(*(status_of(app, b'{"data": {"id": "K", "x": 1}}') for _ in range(20)))
@@ -118,13 +119,11 @@ def test_requests_that_arrive_together_share_a_row(pipeline):
 
 
 @pytest.mark.parametrize(("shares", "probes"), [([0.3], 1), ([0.9, 0.2, 0.1], 3), ([0.9] * 9, 5)])
-def test_the_inbox_waits_a_bounded_time_while_the_receiver_is_busy(pipeline, monkeypatch, shares, probes):
-    slept = []
-
-    worker = SimpleNamespace(stopping=False)
-    monkeypatch.setattr(pipeline, "clock", SimpleNamespace(monotonic=lambda: sum(slept)))
-    for seconds in inbox.yield_to_receiver(pipeline, worker, 4.5 * inbox.BURST_PROBE):
-        pipeline.backpressure.receiving_cpu += seconds * shares[len(slept)]
+def test_the_inbox_waits_a_bounded_time_while_the_receiver_is_busy(shares, probes):
+    slept, backpressure = [], Backpressure()
+    worker = SimpleNamespace(stopping=False, clock=SimpleNamespace(monotonic=lambda: sum(slept)))
+    for seconds in inbox.yield_to_receiver(backpressure, worker, 4.5 * inbox.BURST_PROBE):
+        backpressure.receiving_cpu += seconds * shares[len(slept)]
         slept.append(seconds)
     assert len(slept) == probes
 
@@ -177,6 +176,8 @@ def test_one_webhook_cannot_overfill_the_inbox():
         return asyncio.run(status_of(app, body, path="/hooks/outside", headers=headers))
 
     with crdtsync.open(None) as node:
-        app = webhooks.WebhookApp(Pipeline(node, parse(SIGNED.replace("[hub]", "[hub]\ninbox_max = 5"))))
+        app = webhooks.WebhookApp(
+            Pipeline(node, parse(SIGNED.replace("[hub]", "[hub]\ninbox_max = 5"))), Backpressure()
+        )
         assert [status(count) for count in (6, 3, 3, 2, 1)] == [413, 200, 503, 200, 503]
         app.inbox.close()

@@ -23,14 +23,15 @@ from crdtsync.hub.tasks.steps import Steps
 
 def extend(parts: FlowParts) -> None:
     pipeline, route, store = parts.pipeline, parts.route, parts.pipeline.state
-    if isinstance(parts.dues, DueRecords) and is_action(pipeline.config, route.flow):
+    config, routes = pipeline.config, pipeline.routes
+    if isinstance(parts.dues, DueRecords) and is_action(config, route.flow):
         parts.planner = planner = ActionPlanner(pipeline, route)
         parts.dues.is_forced = lambda request: "replay" in request  # only that sends what the planner has held back
-        parts.holds.append(partial(_may_be_incomplete, store, scanned_sources(pipeline, route.flow)))
+        parts.holds.append(partial(_may_be_incomplete, store, scanned_sources(config, routes, route.flow)))
         parts.chores.append(partial(_set_old_actions_aside, parts, planner))
     if isinstance(parts.planner, TwoWay) and route.offers and isinstance(parts.planner.levels, LevelWrites):
         parts.chores.append(partial(_judge_levels, parts, Judge(pipeline, route, parts.planner.levels, parts.source)))
-    if parts.is_ordered and not parts.first_copy.is_done and (sources := sources_about(pipeline, route.flow)):
+    if parts.is_ordered and not parts.first_copy.is_done and (sources := sources_about(config, routes, route.flow)):
         # A shipment that a backfill finds counts as old, so no new order comes before that is complete.
         parts.holds.append(lambda: not (parts.first_copy.is_done or all(map(partial(is_backfilled, store), sources))))
 

@@ -35,8 +35,8 @@ T = TypeVar("T")
 
 
 class Committer:
-    def __init__(self, store: State, change_log: ChangeLog, boundaries: Boundaries, copies: Copies) -> None:
-        self._store, self._change_log, self._boundaries, self._copies = store, change_log, boundaries, copies
+    def __init__(self, store: State, change_log: ChangeLog, boundaries: Boundaries) -> None:
+        self._store, self._change_log, self._boundaries, self.copies = store, change_log, boundaries, Copies(store)
         # Their tasks add and remove them.
         self.map_followers: dict[str, MapFollower] = {}  # by entity
         self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
@@ -113,7 +113,7 @@ class Committer:
                 key for key, record in records.expanded.items() if record.merged.erased and record.merged_changed
             }:
                 former_keys = {span.key for key in keys for span in self._change_log.spans(entity, key)}
-                self._copies.erase(entity, keys | former_keys)
+                self.copies.erase(entity, keys | former_keys)
 
     def _logged_changes(self, work: Work, parts: list[Part], step: float) -> Part:
         """The change log's rows for the records of a batch."""
@@ -129,7 +129,7 @@ class Committer:
         layouts = {entity: records.layout for entity, records in work.entities.items() if records.layout.copies}
         copies = [part.copy() for part in parts if part.entity in layouts]
         has_settled_links = any(layout.settles and len(layout.links) > 1 for layout in layouts.values())
-        return Part(dict(self._copies.rows_to_append(copies, has_settled_links=has_settled_links)) if copies else {})
+        return Part(dict(self.copies.rows_to_append(copies, has_settled_links=has_settled_links)) if copies else {})
 
     def _write(self, parts: list[Part], ignored_by: list[Consumer]) -> None:
         bucket = self._store.bucket

@@ -1,4 +1,4 @@
-"""The state that all of a hub's tasks share, and the one way in which they change records.
+"""The unit of work: the one way in which a hub's tasks change records.
 
 An edit passes through these stages, a page at a time.  `pages.py` has what they hand to each other.
 
@@ -32,23 +32,18 @@ from crdtsync.hub.commit.forks import Forks
 from crdtsync.hub.config.routes import Route, compile_routes
 from crdtsync.hub.core.layouts import Layouts
 from crdtsync.hub.core.lock import FairLock
-from crdtsync.hub.core.signals import Backpressure, Progress, WritesInFlight
-from crdtsync.hub.edits.slow_reads import SlowReads
-from crdtsync.hub.identity.witnesses import Witnesses
+from crdtsync.hub.core.signals import WritesInFlight
 from crdtsync.hub.kit.terms import require_current_term
-from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.boundaries import Boundaries
 from crdtsync.hub.logs.change_log import ChangeLog
-from crdtsync.hub.logs.copies import Copies, Head
-from crdtsync.hub.logs.event_log import EventLog
+from crdtsync.hub.logs.copies import Head
 from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.merger import Merger
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work, merged_links
-from crdtsync.hub.spec import Flow, HubConfig
-from crdtsync.hub.store import state
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tracing.context import HISTORY_MAX
@@ -68,12 +63,9 @@ class Pipeline:
         self.state.check_held()
         self.cipher = Cipher.of(config)
         self.routes = compile_routes(config, self.cipher, self.state)
-        self.event_log = EventLog(self.state, config.hub.retention.event_ids)
         self.change_log = ChangeLog(self.state)
         self.boundaries = Boundaries(self.state, config.flows)
-        self.copies = Copies(self.state)
-        self.committer = Committer(self.state, self.change_log, self.boundaries, self.copies)
-        self.conflicts = Conflicts(self.state, self.stats)
+        self.committer = Committer(self.state, self.change_log, self.boundaries)
         self.lock = FairLock()
         by_entity: dict[str, list[Route]] = {entity: [] for entity in config.entities}
         for route in self.routes.values():
@@ -81,15 +73,15 @@ class Pipeline:
         self._follower = config.extension.record_follower(config, self.routes)
         self.layouts = Layouts(self.state, config, by_entity, self._follower.entities, self.lock)
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}
-        self._forks = Forks(self.state, self.copies, self.mergers)
-        self.slow_reads, self.witnesses = SlowReads(), Witnesses(self.clock)
-        self.in_flight, self.progress, self.backpressure = WritesInFlight(), Progress(), Backpressure()
+        self._forks = Forks(self.state, self.committer.copies, self.mergers)
+        self.in_flight = WritesInFlight()
 
     def _merger_of(self, entity: str, routes: list[Route]) -> Merger:
         links, systems = merged_links(self.layouts.links[entity]), list(self.config.systems)
         readers = [route for route in routes if route.flow.inbound and not (route.flow.movements or route.flow.dry_run)]
         readers.sort(key=lambda route: (route.traits.gives_way, systems.index(route.flow.system)))
-        return Merger(Fields(self.config.entities[entity], self.cipher, self.state), readers, links, self.conflicts)
+        fields = Fields(self.config.entities[entity], self.cipher, self.state)
+        return Merger(fields, readers, links, Conflicts(self.state, self.stats))
 
     @property
     def merging(self) -> bool:
@@ -102,7 +94,7 @@ class Pipeline:
         Raises Unavailable, and commits nothing more, if another node's rows for its records arrive meanwhile.
         """
         with self.lock:
-            heads = self.copies.other_heads() if self.layouts.has_copies else None
+            heads = self.committer.copies.other_heads() if self.layouts.has_copies else None
             if heads is not None:
                 self._forks.join(heads, partial(self._unit, heads))
             with self._unit(heads) as work:
@@ -142,23 +134,3 @@ class Pipeline:
             link = record.links[prefix]
             waiting = link.traces if self.spans and link.unmerged not in record.merged.inputs.values() else []
             link.unmerged, link.traces = self.clock.unique_id(), [*waiting, *record.cause.traces][-HISTORY_MAX:]
-
-    def cipher_for(self, system: str) -> Cipher | None:
-        """The cipher for a system's raw events, if they can hold personal data.
-
-        That is so for every system that touches an entity with personal fields, whichever fields it maps.
-        """
-        file = self.config.file or self.config  # another partition may have that entity
-        entities = (file.entities[flow.entity] for flow in file.flows_of(system))
-        return self.cipher if any(entity.has_personal_fields for entity in entities) else None
-
-    def paused(self, flow: Flow) -> bool:
-        return self.state.rows.get(state.PAUSED + flow.name) is not None
-
-    def entities_with_row_readers(self) -> set[str]:
-        """Those with a one-way flow that has no cursor in the change log yet."""
-        return {
-            route.flow.entity
-            for name, route in self.routes.items()
-            if route.flow.outbound and not route.two_way and cursors.load(self.state, name, route.fingerprint) is None
-        }

@@ -35,7 +35,11 @@ class Derivation:
         self.sources = [Source(pipeline.state, table, names) for table, names in whole.items()]
         self.partitioned: PartitionedSources | None = None
         if exchange is not None and len(whole) < len(definition.columns):
-            self.partitioned = PartitionedSources(pipeline, exchange, entity, definition, self._apply)
+            file = pipeline.config.file
+            assert file is not None
+            self.partitioned = PartitionedSources(
+                file, pipeline.state, pipeline.layouts, exchange, entity, definition, self._apply
+            )
         self._is_at_cut = False  # the copy is as it was when all partitions had the same whole transactions
         self.read_at = 0.0  # the monotonic time up to which `catch_up` has taken the changes
         self.own = Source(pipeline.state, entity)

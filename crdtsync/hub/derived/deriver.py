@@ -115,7 +115,7 @@ class Deriver:
                 if derivation.has_new_query:
                     self._store_query(derivation)
                 self._current_at = derivation.read_at
-                self._pipeline.progress.derived.advance(self._entity, self._current_at)
+                self._worker.context.progress.derived.advance(self._entity, self._current_at)
                 is_busy = self._verification.advance(derivation)
         self._doubts = [f"{self._entity} may be wrong. {text}" for text in derivation.unknown_fields()]
         self._doubts += derivation.uncomputed()

@@ -6,31 +6,32 @@ import threading
 from contextlib import ExitStack, closing, suppress
 
 from crdtsync import errors
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.layouts import Layouts
 from crdtsync.hub.derived.feeds import PartitionUnavailable
 from crdtsync.hub.partitions.cuts import STILL_SECONDS, Cuts
 from crdtsync.hub.partitions.exchange import reachable_holders
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import WAKE, Worker
 
 HOLD_SECONDS = 5.0  # after which a stream goes on, since the node that holds it may have died
 
 
-def _call_name(pipeline: Pipeline, system: str) -> str:
-    return f"hub/{pipeline.state.name}/hold/{system}"
+def _call_name(store: State, system: str) -> str:
+    return f"hub/{store.name}/hold/{system}"
 
 
-def grant_holds(pipeline: Pipeline, cuts: Cuts, system: str, worker: Worker) -> Steps[None]:
+def grant_holds(store: State, cuts: Cuts, system: str, worker: Worker) -> Steps[None]:
     """The job of a `Worker`, on the node that reads the system."""
     with (
         closing(_Holds(cuts, system, worker)) as holds,
-        pipeline.state.node.answer(_call_name(pipeline, system), holds.answer),
+        store.node.answer(_call_name(store, system), holds.answer),
     ):
         worker.succeeded()
         while not worker.stopping:
             yield WAKE
-            holds.end_those_before(pipeline.clock.monotonic() - HOLD_SECONDS)
+            holds.end_those_before(store.clock.monotonic() - HOLD_SECONDS)
 
 
 class _Holds:
@@ -72,8 +73,8 @@ class _Holds:
 class Hold:
     """On one system's stream, again and again.  Only one thread at a time may use it."""
 
-    def __init__(self, pipeline: Pipeline, system: str) -> None:
-        self._pipeline, self._node, self.system = pipeline, pipeline.state.node, system
+    def __init__(self, store: State, layouts: Layouts, system: str) -> None:
+        self._store, self._layouts, self._node, self.system = store, layouts, store.node, system
         self._reader, self._id = "", ""
 
     def begin(self) -> float | None:
@@ -81,7 +82,7 @@ class Hold:
 
         Raises PartitionUnavailable.
         """
-        self._reader, self._id = self._reader or self._find_reader(), self._pipeline.clock.unique_id()
+        self._reader, self._id = self._reader or self._find_reader(), self._store.clock.unique_id()
         try:
             return self._call("begin")
         except errors.Closed:
@@ -97,14 +98,14 @@ class Hold:
         return False
 
     def _call(self, verb: str) -> float | None:
-        name, request = _call_name(self._pipeline, self.system), codec.pack([verb, self._id])
+        name, request = _call_name(self._store, self.system), codec.pack([verb, self._id])
         answer: float | None = codec.unpack(self._node.call(self._reader, name, request, timeout=2 * STILL_SECONDS))
         return answer
 
     def _find_reader(self) -> str:
-        if self.system in self._pipeline.layouts.standing.systems:
+        if self.system in self._layouts.standing.systems:
             return self._node.name
-        store = self._pipeline.state
+        store = self._store
         beats = dict(store.rows.items(state.HEARTBEATS))
         others = [name for name in reachable_holders(self._node, store.name) if name in beats]
         if readers := [name for name in others if self.system in beats[name]["roles"]]:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from crdtsync.hub.config.derived import partitioned_sources
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.signals import Progress
 from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, LogLost, Position, Records, Source
 from crdtsync.hub.derived.waiting import Condition, completeness
 from crdtsync.hub.logs import verifications
@@ -48,7 +49,9 @@ def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) 
     assert config.file is not None and config.partition is not None
     sources = [name for name in partitioned_sources(config.file, derived) if name in config.entities]
     with exchange.serving_outlet(config.partition, derived, outlet):
-        for awaited, is_done in (each for source in sources for each in _recovery(pipeline, source, started)):
+        for awaited, is_done in (
+            each for source in sources for each in _recovery(pipeline, worker.context.progress, source, started)
+        ):
             outlet.awaited = awaited
             while not (worker.stopping or is_done()):
                 yield WAKE / 4
@@ -58,20 +61,20 @@ def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) 
             yield WAKE
 
 
-def _recovery(pipeline: Pipeline, entity: str, started: float) -> Iterator[Condition]:
+def _recovery(pipeline: Pipeline, progress: Progress, entity: str, started: float) -> Iterator[Condition]:
     """The stream comes before the gaps, since its first parcel tells a partition that it has lost changes."""
     for flow in _readers(pipeline, entity):
-        yield _stream(pipeline, flow, started)
+        yield _stream(progress, flow, started)
         yield f"the lost changes of {flow.name}", partial(_has_all_changes, pipeline, flow)
-    yield from completeness(pipeline, entity)
+    yield from completeness(pipeline, progress, entity)
 
 
 def _readers(pipeline: Pipeline, entity: str) -> list[Flow]:
     return [flow for flow in pipeline.config.flows_about(entity) if flow.inbound and not flow.dry_run]
 
 
-def _stream(pipeline: Pipeline, flow: Flow, moment: float) -> Condition:
-    return f"the latest changes of {flow.system}", lambda: pipeline.progress.parcels.has_reached(flow.system, moment)
+def _stream(progress: Progress, flow: Flow, moment: float) -> Condition:
+    return f"the latest changes of {flow.system}", lambda: progress.parcels.has_reached(flow.system, moment)
 
 
 def _has_all_changes(pipeline: Pipeline, flow: Flow) -> bool:
@@ -109,6 +112,6 @@ class Outlet:
             raise Unavailable("Its node has another hub file.")
         for flow in _readers(self._pipeline, asked.entity):
             resumed_at = self._pipeline.clock.time() - asked.ages.get(flow.system, math.inf)
-            awaited, is_done = _stream(self._pipeline, flow, resumed_at)
+            awaited, is_done = _stream(self._worker.context.progress, flow, resumed_at)
             if not is_done():
                 raise Unavailable(f"It waits for {awaited}.")

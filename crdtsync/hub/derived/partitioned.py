@@ -10,12 +10,14 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 from crdtsync.hub.config.derived import held_systems
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.layouts import Layouts
 from crdtsync.hub.derived.feeds import Feed, PartitionUnavailable
 from crdtsync.hub.derived.holds import HOLD_SECONDS, Hold
 from crdtsync.hub.derived.outlet import Answer
 from crdtsync.hub.derived.sources import Records
 from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.state import State
 from crdtsync.query.views.definition import Definition
 
 REST_FACTOR = 4  # after a cut, or a look that found nothing, the partitions are left alone for so many times as long
@@ -27,23 +29,22 @@ class PartitionedSources:
 
     def __init__(
         self,
-        pipeline: Pipeline,
+        file: HubConfig,
+        store: State,
+        layouts: Layouts,
         exchange: Exchange,
         derived: str,
         definition: Definition,
         apply: Callable[[str, Records], int],
     ) -> None:
-        self._clock = pipeline.clock
-        file = pipeline.config.file
-        assert file is not None
-        self._apply = apply
+        self._clock, self._apply = store.clock, apply
         self.feeds = [
             Feed(exchange, derived, table, number, columns)
             for table, columns in definition.columns.items()
             if file.entities[table].is_partitioned
             for number in range(file.entities[table].partitions)
         ]
-        self._holds = [Hold(pipeline, system) for system in held_systems(file, derived)]
+        self._holds = [Hold(store, layouts, system) for system in held_systems(file, derived)]
         self._unlisted = dict.fromkeys(self.feeds, "")  # the last key that each has listed
         self._rests_until = 0.0
 

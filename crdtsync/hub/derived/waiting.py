@@ -11,6 +11,7 @@ from contextlib import closing
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.signals import Progress
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import WAKE, Worker
@@ -21,23 +22,23 @@ Condition = tuple[str, Callable[[], bool]]  # what is awaited, and whether it ha
 def wait_for_sources(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[None]:
     """Until the entities that it builds on have all their records, or the worker is stopped."""
     for source in _sources(pipeline, entity):
-        for awaited, is_done in completeness(pipeline, source):
+        for awaited, is_done in completeness(pipeline, worker.context.progress, source):
             worker.details = {"warnings": [f"{entity} waits for {awaited}."]}
             while not (worker.stopping or is_done()):
                 yield WAKE / 4
 
 
-def completeness(pipeline: Pipeline, source: str) -> Iterator[Condition]:
+def completeness(pipeline: Pipeline, progress: Progress, source: str) -> Iterator[Condition]:
     """What an entity needs to have all its records.  Await each before taking the next."""
     flows = _backfilled_flows(pipeline, source)
     yield f"the backfill of {source}", lambda: all(_is_complete(pipeline, flow) for flow in flows)
     since = pipeline.clock.monotonic()
     if pipeline.config.entities[source].sql:
-        yield f"{source} to be computed", lambda: pipeline.progress.derived.has_reached(source, since)
+        yield f"{source} to be computed", lambda: progress.derived.has_reached(source, since)
         return
-    yield f"the writes to {source} to be merged", lambda: source not in pipeline.progress.unfollowed
+    yield f"the writes to {source} to be merged", lambda: source not in progress.unfollowed
     if not pipeline.layouts.standing.alone:  # another node may have made the backfill
-        yield f"the edits of {source} to be merged", lambda: pipeline.progress.merged_links.has_reached(source, since)
+        yield f"the edits of {source} to be merged", lambda: progress.merged_links.has_reached(source, since)
 
 
 def _sources(pipeline: Pipeline, entity: str) -> list[str]:

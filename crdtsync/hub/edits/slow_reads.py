@@ -20,16 +20,16 @@ _current: ContextVar[Replaced | None] = ContextVar("slow_read", default=None)  #
 
 
 class SlowReads:
-    """The reads that are under way.  Each is made and applied by one task."""
+    """The reads of one system that are under way.  Each is made and applied by one task."""
 
     def __init__(self) -> None:
-        self._open: dict[int, tuple[str, Replaced]] = {}
+        self._open: dict[int, Replaced] = {}
 
     @contextmanager
-    def reading(self, system: str) -> Iterator[None]:
+    def reading(self) -> Iterator[None]:
         """Enter it before the first request, and leave it once the last page is applied."""
         replaced: Replaced = {}
-        self._open[id(replaced)] = system, replaced
+        self._open[id(replaced)] = replaced
         _current.set(replaced)
         try:
             yield
@@ -41,10 +41,10 @@ class SlowReads:
         """Since this task's read began.  Use it under the pipeline's lock."""
         return _current.get()
 
-    def note_write(self, system: str, link_key: str, intent: Intent) -> None:
+    def note_write(self, link_key: str, intent: Intent) -> None:
         """It was applied, in an unknown version.  Call it under the pipeline's lock, with the key of the link's row."""
-        for reader, replaced in list(self._open.values()):
-            for name, value in intent.values.items() if reader == system else ():
+        for replaced in list(self._open.values()):
+            for name, value in intent.values.items():
                 old = not value if name == EXISTS else intent.known.get(name)
                 replaced.setdefault(link_key, {}).setdefault(name, []).append(old)
 

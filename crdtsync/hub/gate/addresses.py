@@ -6,11 +6,12 @@ not read until `preview` has compared it with the store.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import msgspec
 
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.gate.claims import Claims, Survey
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
@@ -37,9 +38,9 @@ def holds_records(flow: Flow) -> bool:
     return flow.deliver == "state" and not (flow.dry_run or flow.movements)
 
 
-def note_addresses(pipeline: Pipeline) -> None:
+def note_addresses(store: State, routes: Mapping[str, Route]) -> None:
     """Call it at the start, while the store still has the description of the last one."""
-    store, flows = pipeline.state, list(filter(holds_records, pipeline.config.flows))
+    flows = [route.flow for route in routes.values() if holds_records(route.flow)]
     earlier = list(filter(holds_records, map(_published, store.rows.get(state.CONFIG, {}).get("flows", ()))))
     for old in earlier:
         if old.is_from_release and old.outbound and (claims := Claims(store, old)).survey() is None:
@@ -50,7 +51,7 @@ def note_addresses(pipeline: Pipeline) -> None:
         _note_readers(store, [flow for flow in now if flow.inbound], [flow for flow in before if flow.inbound])
         for flow in now:
             if flow.outbound:
-                _note_writer(pipeline, flow, now, before)
+                _note_writer(store, routes[flow.name], now, before)
             if flow.inbound:
                 _follow_renaming(store, flow, [each for each in before if each.inbound])
 
@@ -60,9 +61,10 @@ def _published(row: dict[str, Any]) -> _Published:
     return msgspec.convert(row, _Published, dec_hook=lambda kind, value: kind(value))
 
 
-def _note_writer(pipeline: Pipeline, flow: Flow, now: list[Flow], before: list[Flow]) -> None:
-    claims, same = Claims(pipeline.state, flow), [each for each in before if address_of(each) == address_of(flow)]
-    survey, route = claims.survey(), pipeline.routes[flow.name]
+def _note_writer(store: State, route: Route, now: list[Flow], before: list[Flow]) -> None:
+    flow = route.flow
+    claims, same = Claims(store, flow), [each for each in before if address_of(each) == address_of(flow)]
+    survey = claims.survey()
     if route.two_way:  # the hub adopts the rows that it reads
         if survey is None or not survey.is_done:
             claims.store_survey(Survey(is_done=True, fingerprint=route.fingerprint))

@@ -21,6 +21,7 @@ from crdtsync.hub.gate.claims import FOREIGN, UNSURVEYED, Claim, Claims, Survey
 from crdtsync.hub.gate.effects import change_example
 from crdtsync.hub.gate.policy import CHANGED_QUERY, Cause, Harm, judge
 from crdtsync.hub.identity.restores import is_before_recovery, why_writes_wait
+from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.kept.keeper import Keeper
 from crdtsync.hub.kit.expressions import MISSING, getter
 from crdtsync.hub.kit.whole_rows import WholeRow
@@ -56,15 +57,15 @@ class _Decisions:
 class Gate:
     """Of one flow.  Only the task that writes it uses it."""
 
-    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+    def __init__(self, pipeline: Pipeline, witnesses: Witnesses, route: Route) -> None:
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
-        self._started = pipeline.clock.time()
+        self._witnesses, self._started = witnesses, pipeline.clock.time()
         self._obstructed: set[str] = set()  # the keys of two-way creations that have met a row once
 
     def write(self, connector: Connector, items: list[Item], send: Send) -> list[Result]:
         """One result for each item; `WITHHELD` itself for one that is withheld.  Raises Unavailable."""
-        if reason := why_writes_wait(self._pipeline, self._flow):
+        if reason := why_writes_wait(self._pipeline, self._witnesses, self._flow):
             raise Unavailable(reason)
         if not holds_records(self._flow):
             return send(items)

@@ -12,19 +12,21 @@ from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.outbound.delivery import Delivery, Interrupted
 from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
 
 
 class Gatekeeper:
-    def __init__(self, pipeline: Pipeline, system: str, source: Source, deliveries: Iterable[Delivery]) -> None:
+    def __init__(
+        self, pipeline: Pipeline, context: WorkerContext, system: str, source: Source, deliveries: Iterable[Delivery]
+    ) -> None:
         self._pipeline, self._store, self._gaps = pipeline, pipeline.state, source.gaps
         self._reviews = {WITHHELD + table_id(each.route.flow): Review(pipeline, each) for each in deliveries}
         self._previews = {
-            name: preview.Preview(pipeline, pipeline.routes[name], can_list=name in source.verified)
+            name: preview.Preview(pipeline.config, self._store, pipeline.routes[name], can_list=name in source.verified)
             for name in self._gaps.unread
         }
         lane = "" if self._previews else f"care/{system}"  # a preview reads a whole table in one step
-        self.worker = Worker(pipeline, f"gate/{system}", self._run, system, lane=lane)
+        self.worker = Worker(context, f"gate/{system}", self._run, system, lane=lane)
         self.is_needed = bool(self._reviews or self._previews)
         self._lapse_outdated(system)
 

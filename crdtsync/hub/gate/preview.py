@@ -10,7 +10,6 @@ from collections.abc import Callable
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import addresses
 from crdtsync.hub.gate.addresses import Address
 from crdtsync.hub.gate.effects import Effect, change_example
@@ -18,7 +17,7 @@ from crdtsync.hub.gate.policy import Harm, judge
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.comparison import Comparison
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.spec import STORE
+from crdtsync.hub.spec import STORE, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -55,9 +54,9 @@ def compare(
 class Preview:
     """Of one flow that `addresses.awaits_preview`."""
 
-    def __init__(self, pipeline: Pipeline, route: Route, *, can_list: bool) -> None:
-        self._store, self._route, self._flow, self._can_list = pipeline.state, route, route.flow, can_list
-        self._present = [addresses.address_of(flow) for flow in pipeline.config.flows_of(route.flow.system)]
+    def __init__(self, config: HubConfig, store: State, route: Route, *, can_list: bool) -> None:
+        self._store, self._route, self._flow, self._can_list = store, route, route.flow, can_list
+        self._present = [addresses.address_of(flow) for flow in config.flows_of(route.flow.system)]
 
     def passes(self, connector: Callable[[], Connector], on_step: Callable[[bool], None]) -> bool:
         """Whether the flow may be read now.  Raises Unavailable."""

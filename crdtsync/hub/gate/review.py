@@ -57,7 +57,7 @@ class Review:
 
     def is_due(self) -> bool:
         withheld_at, now = self._claims.withheld_at, self._pipeline.clock.monotonic()
-        if not withheld_at or self._pipeline.paused(self._flow) or not self._delivery.first_copy.is_done:
+        if not withheld_at or self._store.is_paused(self._flow.name) or not self._delivery.first_copy.is_done:
             return False
         if any(self._store.rows.get(state.OPEN_CONFLICTS + id) is None for id in self._asked):
             return True

@@ -18,6 +18,7 @@ from crdtsync.hub.identity import checks, judgement, known, restores
 from crdtsync.hub.identity.judgement import Verdict
 from crdtsync.hub.identity.known import Known
 from crdtsync.hub.identity.questions import Question
+from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.verifications import GapKind
@@ -37,10 +38,10 @@ class InDoubt(Unavailable):
 class Guard:
     """For one term of a system's role.  All its tasks share it."""
 
-    def __init__(self, pipeline: Pipeline, system: str, note_move: Callable[[], None]) -> None:
+    def __init__(self, pipeline: Pipeline, witnesses: Witnesses, system: str, note_move: Callable[[], None]) -> None:
         """`note_move` is called when the system has moved, and has brought the hub's latest mark."""
         self._pipeline, self._store, self._system, self._note_move = pipeline, pipeline.state, system, note_move
-        self._flows = pipeline.config.flows_of(system)
+        self._witnesses, self._flows = witnesses, pipeline.config.flows_of(system)
         self._question = Question(self._store, pipeline.config, system)
         self._lock = threading.Lock()  # for whatever changes `Known` or the mark
         self._passed_at: float | None = None  # by the monotonic clock; None before the first time
@@ -91,7 +92,7 @@ class Guard:
     def _settle(self, connector: Connector) -> None:
         before, found = known.load(self._store, self._system), checks.identify(connector)
         if found is None:
-            self._pipeline.witnesses.heard(self._system, has_mark=False)
+            self._witnesses.heard(self._system, has_mark=False)
             return
         verdict = checks.verdict_on(self._store, connector, before, found)
         if before is None and verdict.kind != "doubt":
@@ -107,7 +108,7 @@ class Guard:
         if after != before:
             known.save(self._store, self._system, after)
         self._question.withdraw(f"The known {self._system} answers again.")
-        self._pipeline.witnesses.heard(self._system, has_mark=bool(after.left))
+        self._witnesses.heard(self._system, has_mark=bool(after.left))
         if verdict.kind in ("doubt", "successor"):
             self._no_mark_before = 0
         self._is_mark_due |= verdict.kind != "same" or after.counter != (before or after).counter
@@ -150,7 +151,7 @@ class Guard:
         # A standby's position may be behind what its predecessor had confirmed, and a running stream's is.
         is_at_rest = self._passed_at is None and pipeline.layouts.standing.alone and pipeline.config.partition is None
         if counter > before.counter or (found.is_past_position and is_at_rest and not counter):
-            restores.note_restore(pipeline, system)
+            restores.note_restore(pipeline, system, self._witnesses.state_time)
         if verdict.kind == "doubt":
             log.warning("%s has moved to %s, as a person has confirmed", system, judgement.describe(found))
             for flow in () if counter else self._flows:

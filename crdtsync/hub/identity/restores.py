@@ -11,8 +11,9 @@ from collections.abc import Callable
 from typing import Any
 
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.logs import queues, verifications
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import Rows, State
 
@@ -22,31 +23,27 @@ RESTORED = state.ROOT + "restored"  # when the hub last noticed its restore, or 
 OUTDATED = RESTORED + "/"  # + inbound flow: when the restore was noticed
 
 
-def why_writes_wait(pipeline: Pipeline, flow: Flow, *, to_repair: bool = False) -> str:
+def why_writes_wait(pipeline: Pipeline, witnesses: Witnesses, flow: Flow, *, to_repair: bool = False) -> str:
     """Empty if an outbound flow may write now.  Ask before each batch, once the connector has been obtained.
 
     A repair rests on the stored records alone, so it waits for a source that is down for as long as that takes.
     """
-    rows, witnesses = pipeline.state.rows, pipeline.witnesses
+    rows = pipeline.state.rows
     if witnesses.are_awaited(flow.system, is_patient=to_repair):
-        systems = (source.system for source in _sources_of(pipeline, flow))
+        systems = (source.system for source in _sources_of(pipeline.config, flow))
         if silent := witnesses.unheard(pipeline.layouts.standing.systems.intersection(systems)):
             return f"The hub has not reached {silent[0]} since its start, so its records may be out of date."
     if rows.get(RESTORED) is None:
         return ""
-    for source in _sources_of(pipeline, flow):
+    for source in _sources_of(pipeline.config, flow):
         if rows.get(OUTDATED + source.name) is not None:
             return f"The hub's state is from an earlier copy. Writes wait until {source.name} has been read again."
     return ""
 
 
-def _sources_of(pipeline: Pipeline, flow: Flow) -> list[Flow]:
-    is_derived = bool(pipeline.config.entities[flow.entity].sql)
-    return [
-        each
-        for each in (pipeline.config.flows if is_derived else pipeline.config.flows_about(flow.entity))
-        if each.inbound
-    ]
+def _sources_of(config: HubConfig, flow: Flow) -> list[Flow]:
+    flows = config.flows if config.entities[flow.entity].sql else config.flows_about(flow.entity)
+    return [each for each in flows if each.inbound]
 
 
 def is_before_recovery(rows: Rows, moment: float) -> bool:
@@ -54,7 +51,7 @@ def is_before_recovery(rows: Rows, moment: float) -> bool:
     return bool(moment <= rows.get(RESTORED, 0))
 
 
-def note_restore(pipeline: Pipeline, witness: str) -> None:
+def note_restore(pipeline: Pipeline, witness: str, state_time: float) -> None:
     """`witness` is the system that has seen a later state of this hub."""
     store, now = pipeline.state, pipeline.clock.time()
     reason = f"The hub's state is older than what {witness} has seen of it, as after a restore of its directory."
@@ -64,7 +61,7 @@ def note_restore(pipeline: Pipeline, witness: str) -> None:
         for flow in pipeline.config.flows:
             if flow.inbound and not flow.dry_run:
                 store.rows.put(OUTDATED + flow.name, now)
-            verify_at_once(pipeline, flow, "lost", reason, state_time=pipeline.witnesses.state_time)
+            verify_at_once(pipeline, flow, "lost", reason, state_time=state_time)
 
 
 def verify_at_once(

@@ -11,12 +11,13 @@ from msgspec import Struct
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Page
+from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.partitions.keys import own_events
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import WAKE, Worker
 
@@ -42,8 +43,9 @@ class Backfill(Struct):
 class Backfills:
     """Of the inbound flows of one system."""
 
-    def __init__(self, pipeline: Pipeline, intake: Intake, *, can_scan: bool) -> None:
-        self._pipeline, self._rows, self._intake, self.can_scan = pipeline, pipeline.state.rows, intake, can_scan
+    def __init__(self, store: State, lock: FairLock, intake: Intake, *, can_scan: bool) -> None:
+        self._rows, self._clock, self._lock = store.rows, store.clock, lock
+        self._intake, self.can_scan = intake, can_scan
         self.blocked: dict[str, str] = {}  # see `Page.blocked`
         self._tried: dict[str, float] = {}  # by flow, when its scan last began.  One that fails must hold up no other
         self._unfinished = {route.flow.name: route for route in intake.routes}  # as far as is known
@@ -65,19 +67,14 @@ class Backfills:
 
     def prepare(self, route: Route) -> None:
         """Call it before the flow's first event."""
-        flow = route.flow
         if not self.is_complete(route):
-            self._intake.filling.add(flow.name)
+            self._intake.filling.add(route.flow.name)
 
     def restart(self, route: Route) -> None:
-        with self._pipeline.lock:
+        with self._lock:
             latest = self._latest(route)
-            backfill = Backfill(
-                self._pipeline.clock.unique_id(),
-                route.fingerprint,
-                self._pipeline.clock.time(),
-                latest.complete if latest else "",
-            )
+            complete = latest.complete if latest else ""
+            backfill = Backfill(self._clock.unique_id(), route.fingerprint, self._clock.time(), complete)
             self._rows.put(state.BACKFILLS + route.flow.name, msgspec.structs.asdict(backfill))
             self._unfinished[route.flow.name] = route
 
@@ -94,7 +91,7 @@ class Backfills:
                 return True
             if latest is not None and latest.state == "running":
                 self._unfinished[route.flow.name] = route
-                self._tried[route.flow.name] = self._pipeline.clock.monotonic()
+                self._tried[route.flow.name] = self._clock.monotonic()
                 yield from self._scan(worker, route, latest, has_read_until)
                 return True
         return False
@@ -106,14 +103,14 @@ class Backfills:
         follows_log = route.exact and route.traits.scans_after_log
         for page in worker.connector.scan(flow, backfill.position):
             check_page(page, "scan")
-            scanned = self._pipeline.clock.time()
+            scanned = self._clock.time()
             while follows_log and page.events and not has_read_until(scanned):
                 if worker.stopping or worker.paused:
                     return
                 yield WAKE / 4
             if not (yield from self._take_page(worker, route, backfill, page)) or worker.paused:
                 return
-        backfill.state, backfill.finished = "done", self._pipeline.clock.time()
+        backfill.state, backfill.finished = "done", self._clock.time()
         backfill.total, backfill.complete = backfill.done, route.fingerprint
         if self._store(worker, route, backfill, []):
             self._intake.filling.discard(flow.name)
@@ -139,13 +136,11 @@ class Backfills:
 
     def _store(self, worker: Worker, route: Route, backfill: Backfill, events: list[Event]) -> bool:
         """Apply events together with the checkpoint.  Returns False if the backfill was stopped or started again."""
-        with self._pipeline.lock:
+        with self._lock:
             latest = self._latest(route)
             if worker.stopping or latest is None or latest.id != backfill.id:
                 return False
             checkpoint = {state.BACKFILLS + route.flow.name: msgspec.structs.asdict(backfill)}
-            self._intake.apply(
-                events, Origin("scan", self._pipeline.clock.time(), route.flow.name, baseline=True), checkpoint
-            )
+            self._intake.apply(events, Origin("scan", self._clock.time(), route.flow.name, baseline=True), checkpoint)
         worker.succeeded()
         return True

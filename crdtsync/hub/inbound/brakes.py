@@ -13,13 +13,14 @@ from typing import NamedTuple
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Invalid
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits.filters import columns_of
 from crdtsync.hub.gate import allowances
 from crdtsync.hub.gate.policy import BRAKE_ROWS_MIN, Harm, judge
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.records.work import Work
+from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.store.state import State
 
 WINDOW_SECONDS = 60
 RECOUNT_SHARE = 0.1  # of the table.  After so many further deletions, the system's rows are counted again
@@ -40,12 +41,12 @@ class _Count(NamedTuple):
 
 
 class Brake:
-    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+    def __init__(self, config: HubConfig, store: State, route: Route) -> None:
         flow = self.flow = route.flow
-        self._config, self._store, self._fingerprint = pipeline.config, pipeline.state, route.fingerprint
+        self._config, self._store, self._fingerprint = config, store, route.fingerprint
         self._mapper, self._link_prefix, self._columns = route.mapper, route.link_prefix, columns_of(flow.where)
         self._partitions = route.share.partitions if route.share else 1
-        readers = [each for each in pipeline.config.flows_about(flow.entity) if each.inbound]
+        readers = [each for each in config.flows_about(flow.entity) if each.inbound]
         has_all_records = route.two_way or all(each.movements for each in readers if each.name != flow.name)
         self._rows_are_records = has_all_records and not (flow.where or flow.transform)
         self.release()

@@ -8,12 +8,13 @@ from collections.abc import Collection, Sequence
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Gap
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.gate.addresses import awaits_preview
 from crdtsync.hub.inbound.brakes import Brake
 from crdtsync.hub.logs import heartbeats, verifications
 from crdtsync.hub.merge import flow_conflicts
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -23,11 +24,13 @@ FAILING_SECONDS_MAX = 60  # for which writes wait for a stream that fails, or af
 class Gaps:
     """Of the inbound flows of one system.  `verified` names those that can be verified."""
 
-    def __init__(self, pipeline: Pipeline, routes: Sequence[Route], verified: Collection[str]) -> None:
-        self._pipeline, self._store, self.verified = pipeline, pipeline.state, verified
+    def __init__(
+        self, config: HubConfig, store: State, lock: FairLock, routes: Sequence[Route], verified: Collection[str]
+    ) -> None:
+        self._config, self._store, self._clock, self._lock, self.verified = config, store, store.clock, lock, verified
         self._flows = [route.flow for route in routes]
         self._brakes = [
-            Brake(pipeline, route)
+            Brake(config, store, route)
             for route in routes
             if (route.flow.explicit_deletes_max or route.flow.explicit_deletes_share) and route.flow.name in verified
         ]
@@ -35,7 +38,7 @@ class Gaps:
         # By name, the resources of the flows that are not read until `gate/preview.py` has accepted them.
         self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
         self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
-        self._started = pipeline.clock.time()
+        self._started = store.clock.time()
         self._moved_at = 0.0
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
 
@@ -44,7 +47,7 @@ class Gaps:
 
         `is_backfilled`: the other flows are read again.  `read_until`: the time up to which the stream has come.
         """
-        reason = self._pipeline.config.redact(gap.reason)
+        reason = self._config.redact(gap.reason)
         if gap.kind == "restored" and read_until < self._moved_at:
             gap = Gap(gap.reason, "lost", gap.resource)
         for flow in self._flows_of(gap.resource):
@@ -58,7 +61,7 @@ class Gaps:
 
     def note_move(self) -> None:
         """The system has moved with all its changes.  Its stream finds another log there, but nothing was reverted."""
-        self._moved_at = self._pipeline.clock.time()
+        self._moved_at = self._clock.time()
 
     def _note_truncation(self, flow: Flow, gap: Gap) -> None:
         """A reload that is under way does not end with a later transaction."""
@@ -78,7 +81,7 @@ class Gaps:
         """Whether the log is gone for a time in which another node may have run the system."""
         if gap.resource or gap.kind not in ("lost", "failover") or read_until >= self._started:
             return False
-        return bool(heartbeats.standbys(self._store, self._pipeline.config.systems[flow.system]))
+        return bool(heartbeats.standbys(self._store, self._config.systems[flow.system]))
 
     def holds_writes(self, route: Route) -> bool:
         """Whether a flow has a gap in its log, which may hide edits, and a verification is about to look for them."""
@@ -88,7 +91,7 @@ class Gaps:
         report = verifications.load_report(self._store, route.flow.name, route.fingerprint)
         if report is None:
             return True
-        if report.error and self._pipeline.clock.time() > gap.since + FAILING_SECONDS_MAX:
+        if report.error and self._clock.time() > gap.since + FAILING_SECONDS_MAX:
             return False
         return report.question is None or report.question.gap != gap.id
 
@@ -112,8 +115,8 @@ class Gaps:
         at_takeover: bool = False,
         is_reload: bool = False,
     ) -> None:
-        with self._pipeline.lock:
-            self._watched[flow.resource] = self._pipeline.clock.monotonic()
+        with self._lock:
+            self._watched[flow.resource] = self._clock.monotonic()
             verifications.note_gap(self._store, flow.name, kind, reason, at_takeover=at_takeover, is_reload=is_reload)
 
     def screen(self, events: list[Event]) -> list[Event]:
@@ -123,10 +126,10 @@ class Gaps:
         if self._brakes:
             events = self._without_bursts(events)
         if self._watched:
-            with self._pipeline.lock:
+            with self._lock:
                 self._note_refills(events)
                 touched = {"", *(event.resource for event in events)}
-                self._watched |= dict.fromkeys(touched & self._watched.keys(), self._pipeline.clock.monotonic())
+                self._watched |= dict.fromkeys(touched & self._watched.keys(), self._clock.monotonic())
         return events
 
     def _without_unread(self, events: list[Event]) -> list[Event]:
@@ -155,13 +158,11 @@ class Gaps:
 
     def quiet_for(self, flow: Flow) -> float:
         """Seconds since the flow's resource last had an event or a gap, counted from the first call at the earliest."""
-        with self._pipeline.lock:
-            return self._pipeline.clock.monotonic() - self._watched.setdefault(
-                flow.resource, self._pipeline.clock.monotonic()
-            )
+        with self._lock:
+            return self._clock.monotonic() - self._watched.setdefault(flow.resource, self._clock.monotonic())
 
     def stop_watching(self, flow: Flow) -> None:
-        with self._pipeline.lock:
+        with self._lock:
             self._watched.pop(flow.resource, None)
 
     def release_brake(self, flow: Flow) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.signals import Backpressure
 from crdtsync.hub.inbound import deletions
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
@@ -17,6 +17,8 @@ from crdtsync.hub.inbound.streams import Poller
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.logs import queues
 from crdtsync.hub.store import codec
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.tasks.worker import WAKE, Worker
 
@@ -29,28 +31,30 @@ PAGE_SECONDS = 1.0  # webhooks that were received within this time can share a p
 
 
 class InboxReader:
-    def __init__(self, pipeline: Pipeline, system: str, intake: Intake, backfills: Backfills, poller: Poller) -> None:
-        self._pipeline, self._system = pipeline, system
+    def __init__(
+        self, store: State, cipher: Cipher | None, intake: Intake, backfills: Backfills, poller: Poller
+    ) -> None:
+        self._store, self._cipher = store, cipher
         self._intake, self._backfills, self._poller = intake, backfills, poller
         self._routes = {route.flow.name: route for route in intake.routes}
 
     def drain(self, worker: Worker) -> Steps[None]:
-        pipeline, arrived = self._pipeline, Signal()
-        with closing(queues.Reader(pipeline.state, queues.inbox(self._system), arrived)) as reader:
+        backpressure, arrived = worker.context.backpressure, Signal()
+        with closing(queues.Reader(self._store, queues.inbox(worker.system), arrived)) as reader:
             while not worker.stopping:
                 arrived.clear()
                 entries = reader.take(BURST)
                 if worker.paused:
                     return
                 if entries:
-                    started, receiving = self._pipeline.clock.monotonic(), pipeline.backpressure.receiving_cpu
+                    started, receiving = worker.clock.monotonic(), backpressure.receiving_cpu
                     self._take(worker, [entry for _, entry in entries])
                     reader.done(entries)
                     worker.succeeded()
                     yield from worker.yield_to_critical()
-                    took = self._pipeline.clock.monotonic() - started
-                    if took > BURST_PROBE / 4 and pipeline.backpressure.receiving_cpu > receiving:
-                        yield from yield_to_receiver(pipeline, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
+                    took = worker.clock.monotonic() - started
+                    if took > BURST_PROBE / 4 and backpressure.receiving_cpu > receiving:
+                        yield from yield_to_receiver(backpressure, worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
                 yield 0 if entries else Wait(arrived, WAKE)
 
     def _take(self, worker: Worker, entries: list[dict[str, Any]]) -> None:
@@ -88,7 +92,7 @@ class InboxReader:
     def _events_of(self, entry: dict[str, Any]) -> tuple[Origin, list[Event]]:
         flow = entry["flow"] if entry.get("flow") in self._routes else ""
         origin = Origin("inbox", entry["received"], flow, entry.get("baseline", False), entry.get("replay", 0))
-        events = queues.unseal_events(self._pipeline.state, entry["events"], self._pipeline.cipher)
+        events = queues.unseal_events(self._store, entry["events"], self._cipher)
         for event in events:
             event.time = origin.received if event.time is None else event.time
         return origin, events
@@ -100,13 +104,13 @@ def _continues(page: Origin, entry: Origin) -> bool:
     return alike and not entry.attempts and entry.received < page.received + PAGE_SECONDS
 
 
-def yield_to_receiver(pipeline: Pipeline, worker: Worker, seconds: float) -> Steps[None]:
+def yield_to_receiver(backpressure: Backpressure, worker: Worker, seconds: float) -> Steps[None]:
     """Wait up to `seconds` while answering webhooks alone takes over half of a core.
 
     Such a burst cannot be applied as fast as it arrives.  Senders give up after seconds, but the inbox can wait.  When
     it is full, the answers stop and it drains.
     """
-    started, before, waited = pipeline.clock.monotonic(), pipeline.backpressure.receiving_cpu, 0.0
-    while waited < seconds and pipeline.backpressure.receiving_cpu - before >= waited / 2 and not worker.stopping:
+    started, before, waited = worker.clock.monotonic(), backpressure.receiving_cpu, 0.0
+    while waited < seconds and backpressure.receiving_cpu - before >= waited / 2 and not worker.stopping:
         yield BURST_PROBE
-        waited = pipeline.clock.monotonic() - started
+        waited = worker.clock.monotonic() - started

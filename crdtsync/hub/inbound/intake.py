@@ -13,6 +13,7 @@ from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import EXTREME, Arrival, Origin
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.edits.slow_reads import SlowReads
 from crdtsync.hub.edits.stage import find_edits, reader_for
 from crdtsync.hub.inbound.arrivals import arrivals_of
 from crdtsync.hub.inbound.express import Express, Taken
@@ -39,20 +40,20 @@ class Intake:
     def __init__(self, pipeline: Pipeline, system: str, verified: Collection[str] = ()) -> None:
         """`verified` names the flows that can be verified."""
         self._pipeline, self._system = pipeline, system
-        self.routes = [
-            route for route in pipeline.routes.values() if route.flow.system == system and route.flow.inbound
-        ]
-        self.gaps = Gaps(pipeline, self.routes, verified)
+        config, store = pipeline.config, pipeline.state
+        self.routes = [pipeline.routes[flow.name] for flow in config.flows_of(system) if flow.inbound]
+        self.gaps, self.slow_reads = Gaps(config, store, pipeline.lock, self.routes, verified), SlowReads()
         self.filling: set[str] = set()  # see `Origin.filling`
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
         all_routes = list(pipeline.routes.values())
-        self._readers = {route.flow.name: reader_for(pipeline.config, route, all_routes) for route in self.routes}
-        self._page_reader = pipeline.config.extension.page_reader(pipeline.config, self.routes, self._readers)
+        self._readers = {route.flow.name: reader_for(config, route, all_routes) for route in self.routes}
+        self._page_reader = config.extension.page_reader(config, self.routes, self._readers)
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
         ]
-        self._quarantine = Quarantine(pipeline, system)
-        self._reporter = Reporter(pipeline, system)
+        cipher = pipeline.cipher if config.has_personal_data(system) else None
+        self._quarantine = Quarantine(config, store, system, self.routes, cipher)
+        self._reporter = Reporter(config, store, pipeline.stats, system, cipher)
         is_plain = self._reporter.logs_plainly and pipeline.spans is None
         self._express = Express(self._mappings, self._readers) if is_plain else None
 
@@ -73,13 +74,13 @@ class Intake:
     def _apply_page(self, events: list[Event], origin: Origin, rows: Rows | None = None) -> None:
         pipeline = self._pipeline
         mappings = [mapping for mapping in self._mappings if origin.flow in ("", mapping.flow.name)]
-        page_id = self._pipeline.clock.unique_id()[5:]
+        page_id = pipeline.clock.unique_id()[5:]
         with pipeline.lock:  # for the event log too, so that an erasure cannot come before its entries
-            origin = replace(origin, filling=frozenset(self.filling), replaced=pipeline.slow_reads.replaced())
+            origin = replace(origin, filling=frozenset(self.filling), replaced=self.slow_reads.replaced())
             with ExitStack() as spans, pipeline.work() as work:  # leaving the block merges and commits
                 taken = self._express.take(work, events, origin, page_id) if self._express else Taken()
                 rest = events[taken.events :]
-                seen_ids = pipeline.event_log.seen(self._system, [event.id for event in rest if event.id])
+                seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.events)
                 traced = self._start_spans(spans, origin, arrivals)
                 readings = map_page(arrivals, mappings)

@@ -70,7 +70,10 @@ class ParcelReader(PageReader):
             yield
             return
         exchange, name = self._exchange, outlet_name(self._system)
-        with exchange.fetchers.using(worker) as fetcher, exchange.serving_outlet(partition, name, fetcher):
+        with (
+            exchange.fetchers.using(worker, self._pipeline.cipher) as fetcher,
+            exchange.serving_outlet(partition, name, fetcher),
+        ):
             yield
 
     def _take(self, parcel: Parcel, worker: Worker) -> Steps[None]:
@@ -87,7 +90,7 @@ class ParcelReader(PageReader):
         if page.blocked is not None:
             self._note_blocked(worker, {flow: why for flow, why in page.blocked.items() if flow in self._flows})
         self._note_progress(worker, page, parcel.read_until)
-        self._pipeline.progress.parcels.advance(self._system, self.read_until)
+        worker.context.progress.parcels.advance(self._system, self.read_until)
         worker.succeeded()
         self.unstarted.clear()
         if page.events:

@@ -7,13 +7,15 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.core.pages import EXTREME, Arrival, Finding, Invalid
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import dead_letters, queues
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -28,25 +30,27 @@ def letter_prefix(system: str) -> str:
 
 
 class Quarantine:
-    def __init__(self, pipeline: Pipeline, system: str) -> None:
-        self._pipeline, self._system, self._cipher = pipeline, system, pipeline.cipher_for(system)
-        self._id = letter_prefix(system)
-        self._most = pipeline.config.hub.quarantine_max
+    def __init__(
+        self, config: HubConfig, store: State, system: str, routes: Sequence[Route], cipher: Cipher | None
+    ) -> None:
+        self._config, self._store, self._system, self._cipher = config, store, system, cipher
+        self._id, self._mappers = letter_prefix(system), {route.flow.name: route.mapper for route in routes}
+        self._most = config.hub.quarantine_max
         self._count = self._most  # an upper bound, which `check_room` corrects
         self._counted_at = 0.0
         self._minute = self._warnings = 0
         # The dry runs whose events no backfill would make up for.
-        self._dry_runs = [flow for flow in pipeline.config.flows_of(system) if flow.inbound and flow.dry_run]
+        self._dry_runs = [flow for flow in config.flows_of(system) if flow.inbound and flow.dry_run]
         if self._dry_runs:
-            with closing(new_connector(pipeline.config, system)) as connector:
+            with closing(new_connector(config, system)) as connector:
                 self._dry_runs = [flow for flow in self._dry_runs if not (flow.backfill and connector.can("scan"))]
 
     def check_room(self) -> None:
         """Raises Unavailable while the quarantine is full.  The system's events then wait where they are."""
-        now = self._pipeline.clock.monotonic()
+        now = self._store.clock.monotonic()
         if self._count >= self._most or (self._dry_runs and now > self._counted_at + RECOUNT_SECONDS):
             self._counted_at = now
-            self._count = sum(1 for _ in self._pipeline.state.bucket.keys(state.DEAD_LETTERS + self._id))
+            self._count = sum(1 for _ in self._store.bucket.keys(state.DEAD_LETTERS + self._id))
         if self._count >= self._most:
             raise Unavailable(
                 f"{self._count:,} events of {self._system} are in quarantine, which reaches quarantine_max. See why "
@@ -91,7 +95,7 @@ class Quarantine:
 
     def _add(self, work: Work, flow: Flow | None, arrival: Arrival, error: Invalid) -> None:
         event, origin = arrival.event, arrival.origin
-        reason = self._pipeline.config.redact(str(error))[:2000]
+        reason = self._config.redact(str(error))[:2000]
         key = self._key(flow, event)
         try:
             packed = [queues.pack_event(event, arrival.trace)]
@@ -123,12 +127,12 @@ class Quarantine:
         if flow is None or flow.movements:
             return ""
         try:
-            return self._pipeline.routes[flow.name].mapper.key(event.data) or ""
+            return self._mappers[flow.name].key(event.data) or ""
         except (Invalid, *EXTREME):
             return ""
 
     def _warn(self, message: str) -> None:
-        minute = int(self._pipeline.clock.monotonic() // 60)
+        minute = int(self._store.clock.monotonic() // 60)
         self._minute, self._warnings = minute, self._warnings + 1 if minute == self._minute else 1
         if self._warnings <= WARNINGS_PER_MINUTE:
             more = " Further ones in this minute are not logged." * (self._warnings == WARNINGS_PER_MINUTE)

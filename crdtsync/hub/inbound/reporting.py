@@ -13,12 +13,15 @@ import xxhash
 
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.core.pages import Arrival, Finding, Origin, Outcome
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.arrivals import TEXT_MAX
 from crdtsync.hub.inbound.express import FlowCounts, Taken
-from crdtsync.hub.logs.event_log import PAYLOAD_BYTES_MAX, Entry
+from crdtsync.hub.logs.event_log import PAYLOAD_BYTES_MAX, Entry, EventLog
+from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.partitions.layout import personal_resources
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import codec
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -31,12 +34,13 @@ PRECEDENCE: tuple[Outcome, ...] = ("duplicate", "quarantined", "applied", "dry_r
 class Reporter:
     """Of one system."""
 
-    def __init__(self, pipeline: Pipeline, system: str) -> None:
-        self._pipeline, self._system, self._cipher = pipeline, system, pipeline.cipher_for(system)
+    def __init__(self, config: HubConfig, store: State, stats: Stats, system: str, cipher: Cipher | None) -> None:
+        self._clock, self._stats, self._system, self._cipher = store.clock, stats, system, cipher
+        self.event_log = EventLog(store, config.hub.retention.event_ids)
         # A database has the payloads itself.
-        self._keeps_payloads = not connector_class(pipeline.config.systems[system].type).marks_own_writes
+        self._keeps_payloads = not connector_class(config.systems[system].type).marks_own_writes
         self.logs_plainly = not self._keeps_payloads and self._cipher is None  # entries have a checksum, no payload
-        self._erased_elsewhere = personal_resources(pipeline.config, system)  # `forget` does not look in this log
+        self._erased_elsewhere = personal_resources(config, system)  # `forget` does not look in this log
         self._unclaimed: set[str] = set()  # resources without a flow that the log has named
 
     def log(self, origin: Origin, taken: Taken, summaries: Sequence[Finding]) -> None:
@@ -49,7 +53,7 @@ class Reporter:
             logged = [each for each in summaries if each.outcome != "unchanged" or not each.arrival.event.own]
         ids = [id for summary in summaries if (id := summary.arrival.event.id) and not summary.arrival.duplicate]
         entries = [*taken.entries, *(codec.pack(self._entry(summary)) for summary in logged)]
-        self._pipeline.event_log.append(self._system, origin.received, entries, ids)
+        self.event_log.append(self._system, origin.received, entries, ids)
 
     def _entry(self, summary: Finding) -> Entry:
         arrival, event = summary.arrival, summary.arrival.event
@@ -79,22 +83,21 @@ class Reporter:
         return self._cipher.seal(packed, "events") if summary.records else None  # else no erasure would find it
 
     def measure(self, origin: Origin, taken: Taken, summaries: Sequence[Finding], findings: Sequence[Finding]) -> None:
-        stats = self._pipeline.stats
         for flow, outcomes, delays in (*taken.counts, *_counts_by_flow(origin, findings)):
             for outcome, number in outcomes.items():
                 if number:
-                    stats.count(flow, "in", outcome, number)
+                    self._stats.count(flow, "in", outcome, number)
             if outcomes.get("applied") and not origin.baseline and not origin.attempts:
-                stats.latency(flow, "apply", [self._pipeline.clock.time() - origin.received], outcomes["applied"])
+                self._stats.latency(flow, "apply", [self._clock.time() - origin.received], outcomes["applied"])
                 if origin.kind != "poll":  # a poll's overlap brings old events
-                    stats.latency(flow, "detect", delays)
+                    self._stats.latency(flow, "detect", delays)
         if summaries is not findings:
             self._measure_unclaimed([summary for summary in summaries if not summary.by_flow()])
 
     def _measure_unclaimed(self, summaries: list[Finding]) -> None:
         """Count the events that no flow takes under the system's name, and log each such resource once."""
         for outcome, number in Counter(summary.outcome for summary in summaries).items():
-            self._pipeline.stats.count(self._system, "in", outcome, number)
+            self._stats.count(self._system, "in", outcome, number)
         resources = {each.arrival.event.resource[:TEXT_MAX] for each in summaries if each.outcome == "ignored"}
         for resource in sorted(resources - self._unclaimed)[: max(RESOURCES_MAX - len(self._unclaimed), 0)]:
             self._unclaimed.add(resource)

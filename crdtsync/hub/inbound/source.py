@@ -13,7 +13,6 @@ from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.backfills import Backfills
-from crdtsync.hub.inbound.collected import CollectedReader
 from crdtsync.hub.inbound.gaps import FAILING_SECONDS_MAX
 from crdtsync.hub.inbound.inbox import InboxReader
 from crdtsync.hub.inbound.intake import Intake
@@ -21,13 +20,15 @@ from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.inbound.remapping import remap_links
 from crdtsync.hub.inbound.streams import PageReader, Poller
 from crdtsync.hub.logs import verifications
+from crdtsync.hub.partitions.collector import collected_pages
 from crdtsync.hub.partitions.dispatcher import Dispatcher
+from crdtsync.hub.partitions.divider import Divider
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.fetchers import is_shared
 from crdtsync.hub.partitions.layout import partitioned_readers
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
 
 PREPARE_LOOK = 0.005  # s
 
@@ -35,7 +36,9 @@ PREPARE_LOOK = 0.005  # s
 class Source:
     """The readers of one system.  Pausing any of its inbound flows pauses all, since they share their positions."""
 
-    def __init__(self, pipeline: Pipeline, system: str, exchange: Exchange | None = None) -> None:
+    def __init__(
+        self, pipeline: Pipeline, context: WorkerContext, system: str, exchange: Exchange | None = None
+    ) -> None:
         """It needs the `exchange` if the file has partitions."""
         with closing(new_connector(pipeline.config, system)) as connector:
             methods = {method for method in ("stream", "poll", "scan") if connector.can(method)}
@@ -44,21 +47,21 @@ class Source:
             self.surveyed = self.verified if connector.can("look_up") else set[str]()  # before their first write
             self._lag = float(connector.lag())
         self._pipeline, self._intake = pipeline, Intake(pipeline, system, self.verified)
-        self._system, self.gaps = system, self._intake.gaps
+        self.gaps, self.slow_reads = self._intake.gaps, self._intake.slow_reads
         self._flows = [route.flow for route in self._intake.routes]
         self._readers = {each.link_prefix: each for each in self._intake.routes if not each.flow.movements}
-        self._backfills = Backfills(pipeline, self._intake, can_scan="scan" in methods)
+        self._backfills = Backfills(pipeline.state, pipeline.lock, self._intake, can_scan="scan" in methods)
         passed_on = partitioned_readers(pipeline.config, system)
         self._pages = self._page_reader(system, methods - {"scan"}, exchange, passed_on)
         self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval)
         self._intake.request_poll = self._poller.request
-        inbox = InboxReader(pipeline, system, self._intake, self._backfills, self._poller)
+        inbox = InboxReader(pipeline.state, pipeline.cipher, self._intake, self._backfills, self._poller)
         self._preparing, self._ready = threading.Lock(), False
-        self._started = pipeline.clock.time()
+        self._clock, self._started = pipeline.clock, pipeline.clock.time()
         jobs = {"stream": self._pages.stream, "poll": self._poller.run, "scan": self._backfill, "inbox": inbox.drain}
         flows = [*self._flows, *passed_on]
         self.workers = {
-            kind: Worker(pipeline, f"{kind}/{system}", partial(self._when_ready, job), system, flows)
+            kind: Worker(context, f"{kind}/{system}", partial(self._when_ready, job), system, flows)
             for kind, job in jobs.items()
             if (flows if kind == "stream" else self._flows) and (kind in methods or kind == "inbox")
         }
@@ -69,10 +72,13 @@ class Source:
         pipeline = self._pipeline
         if exchange is not None and pipeline.config.partition is not None:
             return ParcelReader(pipeline, system, self._intake, self._backfills, exchange)
-        dispatcher = Dispatcher(pipeline, exchange, system, passed_on) if exchange and passed_on else None
-        if exchange and dispatcher and is_shared(pipeline.config, system):
-            return CollectedReader(pipeline, system, self._intake, self._backfills, dispatcher, exchange)
-        return PageReader(pipeline, system, self._intake, self._backfills, methods, dispatcher)
+        dispatcher = collect = None
+        if exchange and passed_on:
+            divider = Divider(pipeline.config, system, pipeline.cipher)
+            dispatcher = Dispatcher(pipeline.state, divider, exchange, system, passed_on)
+            if is_shared(pipeline.config, system):
+                methods, collect = {"stream"}, partial(collected_pages, exchange, pipeline.cipher)
+        return PageReader(pipeline, system, self._intake, self._backfills, methods, dispatcher, collect)
 
     # -- for deliveries
 
@@ -98,11 +104,7 @@ class Source:
     def _may_have_unseen_gap(self, reader: Route) -> bool:
         """A write that was applied before a crash or a failure is repeated, although somebody may have edited it."""
         stream = self.workers.get("stream")
-        if (
-            stream
-            and self._pages.is_failing(stream)
-            and self._pipeline.clock.time() < stream.succeeded_at + FAILING_SECONDS_MAX
-        ):
+        if stream and self._pages.is_failing(stream) and self._clock.time() < stream.succeeded_at + FAILING_SECONDS_MAX:
             return True
         interrupted = self._pipeline.in_flight.unanswered_at(reader.link_prefix)
         return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
@@ -111,7 +113,7 @@ class Source:
         for event in events:
             event.current = True
         self._intake.apply(
-            self.gaps.screen(events), Origin("poll", self._pipeline.clock.time(), self._reader_of(flow).flow.name)
+            self.gaps.screen(events), Origin("poll", self._clock.time(), self._reader_of(flow).flow.name)
         )
 
     def catch_up(self, flow: Flow, waiting: Worker) -> Steps[None]:
@@ -123,14 +125,14 @@ class Source:
 
     def orders_read_until(self, flow: Flow) -> float:
         """The time before which every order that has changed one of the flow's levels has been read."""
-        until = self._poller.began_at if self.polls_orders(flow) else self._pipeline.clock.time()
+        until = self._poller.began_at if self.polls_orders(flow) else self._clock.time()
         if "stream" in self.workers:
             until = min(until, self._pages.read_until)
         return until - self._lag
 
     def read_orders_until(self, flow: Flow, moment: float) -> None:
         """Ask for a poll if one would bring `orders_read_until` to this time.  Levels that wait share their polls."""
-        if self.polls_orders(flow) and self._pipeline.clock.time() >= max(
+        if self.polls_orders(flow) and self._clock.time() >= max(
             moment + self._lag, self._poller.began_at + self._lag / 10
         ):
             self._poller.request()
@@ -172,7 +174,7 @@ class Source:
                 event.transaction = gap.transaction  # so that one undo takes all of a reload back
             elif state_time:
                 event.time = state_time
-        self._intake.apply(events, Origin("scan", self._pipeline.clock.time(), flow.name, baseline=not state_time))
+        self._intake.apply(events, Origin("scan", self._clock.time(), flow.name, baseline=not state_time))
 
     # -- the jobs
 
@@ -192,7 +194,7 @@ class Source:
         if self._ready:
             return
         # Writes through the API come first: found beside an event, they would be dated now.
-        while self._pipeline.merging and self._pipeline.progress.unfollowed and not worker.stopping:
+        while self._pipeline.merging and worker.context.progress.unfollowed and not worker.stopping:
             yield PREPARE_LOOK
         for route in self._intake.routes:
             for _ in () if route.flow.movements else remap_links(self._pipeline, route):
@@ -204,7 +206,7 @@ class Source:
     def _backfill(self, worker: Worker) -> Steps[None]:
         """A backfill waits for the stream and the first poll, so that no change falls between them."""
         waiting = bool(self._pages.unstarted)
-        with self._pipeline.slow_reads.reading(self._system):
+        with self.slow_reads.reading():
             is_idle = waiting or not (yield from self._backfills.advance(worker, self.has_read_until))
         if is_idle:
             worker.disconnect()

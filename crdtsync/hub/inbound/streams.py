@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from typing import Any, Literal
 
@@ -39,16 +39,20 @@ class PageReader:
         backfills: Backfills,
         methods: set[str],
         dispatcher: Dispatcher | None = None,
+        collect: Callable[[Any, Worker], Iterator[Page]] | None = None,
     ) -> None:
-        """The `dispatcher` takes the events of partitioned entities out of the stream."""
-        self._pipeline, self._dispatcher = pipeline, dispatcher
+        """The `dispatcher` takes the events of partitioned entities out of the stream.
+
+        `collect` replaces the connector's stream if the processes of the partitions read the system.
+        """
+        self._pipeline, self._dispatcher, self._collect = pipeline, dispatcher, collect
         self._transactions: WholeTransactions | None = None  # of a database's stream
         self._store, self._system, self._intake, self._backfills = pipeline.state, system, intake, backfills
         self.unstarted = set(methods)  # those that have not yielded a page yet
         self._unsynced: set[Method] = set()  # those whose last page may not be on disk
         self._is_unreplicated = False  # the stream has brought events since a standby last confirmed
         self.read_until = 0.0  # every change that the system made before this time has come through the stream
-        self.reports_backlog = False
+        self.reports_backlog = collect is not None  # so an empty page without one does not mean that it has caught up
         # A page that could not be stored, of a stream that counts deliveries.  The stream is opened again only after
         # the page is stored, since every attempt would take and return messages until the system drops them.
         self._unstored: Page | None = None
@@ -66,7 +70,7 @@ class PageReader:
         yield 0 if worker.paused else WAKE
 
     def poll(self, worker: Worker) -> Steps[bool]:
-        with self._pipeline.slow_reads.reading(self._system):
+        with self._intake.slow_reads.reading():
             return (yield from self.read("poll", worker))
 
     def read(self, method: Method, worker: Worker) -> Steps[bool]:
@@ -76,7 +80,7 @@ class PageReader:
             self._apply(method, self._own_part(self._unstored, None, worker), None)
             self._unstored = None
         position = self._begin(method, worker)
-        pages = self._open(method, position, worker)
+        pages = self._collect(position, worker) if self._collect else getattr(worker.connector, method)(position)
         asked = self._pipeline.clock.time()
         try:
             for page in pages:
@@ -111,7 +115,7 @@ class PageReader:
             if hasattr(pages, "close"):
                 pages.close()
         if method == "poll":
-            read_again(self._pipeline, self._system, self._intake, worker.connector)
+            read_again(self._store, self._pipeline.lock, self._system, self._intake, worker.connector)
         worker.succeeded()
         self.unstarted.discard(method)
         return True
@@ -129,7 +133,8 @@ class PageReader:
     def _begin(self, method: Method, worker: Worker) -> Any:
         """Call it before the first page of a connection.  Returns the stored position."""
         if method == "stream" and worker.connector.can("transaction"):
-            self._transactions = WholeTransactions(self._pipeline, self._system, self._intake)
+            lock, boundaries = self._pipeline.lock, self._pipeline.boundaries
+            self._transactions = WholeTransactions(lock, boundaries, self._system, self._intake)
         ambiguous, routes = note_generated_keys(self._store, worker.connector), self._pipeline.routes.values()
         moved = {route.flow.entity for route in routes if route.moves_rows and route.flow.system != self._system}
         worker.details["warnings"] = [
@@ -139,10 +144,6 @@ class PageReader:
             if flow.entity in moved
         ]
         return self._store.rows.get(self._position_key(method))
-
-    def _open(self, method: Method, position: Any, worker: Worker) -> Iterator[Page]:
-        pages: Iterator[Page] = getattr(worker.connector, method)(position)
-        return pages
 
     def _position_key(self, method: Method) -> str:
         return f"{state.POSITIONS}{self._system}/{method}"
@@ -186,7 +187,7 @@ class PageReader:
                 self._backfills.restart(route)
 
     def _note_blocked(self, worker: Worker, blocked: Mapping[str, str]) -> None:
-        reasons = {flow: worker.pipeline.config.redact(reason)[:1000] for flow, reason in blocked.items()}
+        reasons = {flow: self._pipeline.config.redact(reason)[:1000] for flow, reason in blocked.items()}
         for flow, reason in reasons.items() - self._backfills.blocked.items():
             log.warning("%s is not read: %s", flow, reason)
         self._backfills.blocked = worker.details["blocked"] = reasons

@@ -8,9 +8,10 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.hub.connector import Event, Page
+from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.core.pages import Origin
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake, Rows
+from crdtsync.hub.logs.boundaries import Boundaries
 
 ONE_BATCH_EVENTS = 20  # the store takes so many in one batch, which a kill cannot divide
 
@@ -18,8 +19,8 @@ ONE_BATCH_EVENTS = 20  # the store takes so many in one batch, which a kill cann
 class WholeTransactions:
     """For one connection of a stream."""
 
-    def __init__(self, pipeline: Pipeline, system: str, intake: Intake) -> None:
-        self._lock, self._boundaries, self._system, self._intake = pipeline.lock, pipeline.boundaries, system, intake
+    def __init__(self, lock: FairLock, boundaries: Boundaries, system: str, intake: Intake) -> None:
+        self._lock, self._boundaries, self._system, self._intake = lock, boundaries, system, intake
         with self._lock:
             self._boundaries.reload()
             self._span = self._boundaries.stored(system)

@@ -13,6 +13,7 @@ from crdtsync import errors
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.connector import Connector, Receipt, Request, Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.signals import Backpressure
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.connector_faults import ConnectorBug, check_receipt, describe
 from crdtsync.hub.logs import queues
@@ -36,8 +37,8 @@ def _refusal(status: int, text: str) -> Receipt:
 class Inbox:
     """Group commit: while one group of requests is being synced, the next one gathers."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
-        self._pipeline, self._pool = pipeline, threads.ThreadPool(1, "hub inbox")
+    def __init__(self, pipeline: Pipeline, backpressure: Backpressure) -> None:
+        self._pipeline, self._backpressure, self._pool = pipeline, backpressure, threads.ThreadPool(1, "hub inbox")
         self._waiting: list[tuple[str, list[bytes], bool, asyncio.Future[None]]] = []
         self._writer: asyncio.Task[None] | None = None
         self._cpu = 0.0  # of the event loop's thread, after the last group
@@ -67,7 +68,7 @@ class Inbox:
             except Exception as error:
                 failure = error
             before, self._cpu = self._cpu, self._pipeline.clock.processor_time()
-            self._pipeline.backpressure.receiving_cpu += self._cpu - before
+            self._backpressure.receiving_cpu += self._cpu - before
             for *_, done in group:
                 if not done.done():
                     done.set_exception(failure) if failure else done.set_result(None)
@@ -86,9 +87,8 @@ class Inbox:
         for system, packed, _, _ in group:
             events.setdefault(system, []).extend(packed)
         for system, packed in events.items():
-            queues.put_events(
-                store, system, packed, self._pipeline.cipher_for(system), received=self._pipeline.clock.time()
-            )
+            cipher = self._pipeline.cipher if self._pipeline.config.has_personal_data(system) else None
+            queues.put_events(store, system, packed, cipher, received=store.clock.time())
         for system in {system for system, _, poll, _ in group if poll}:
             queues.put(store, queues.inbox(system), {"poll": True})
 
@@ -141,9 +141,9 @@ class BodyTimeout:
 class WebhookApp:
     """An ASGI application."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
+    def __init__(self, pipeline: Pipeline, backpressure: Backpressure) -> None:
         config = pipeline.config
-        self._pipeline, self._settings, self.inbox = pipeline, config.hub, Inbox(pipeline)
+        self._pipeline, self._settings, self.inbox = pipeline, config.hub, Inbox(pipeline, backpressure)
         reading = {flow.system for flow in config.flows if flow.inbound}
         connectors = {name: new_connector(config, name) for name in config.systems if name in reading}
         self._connectors = {name: connector for name, connector in connectors.items() if connector.can("receive")}

@@ -62,7 +62,7 @@ class Attempt:
         """`is_patient`: it leaves a row that the undo has restored to its flow, and `waits` for that."""
         self._pipeline, self._store, self._connector = pipeline, pipeline.state, connector
         self._flow, self._job, self._page, self._is_patient = flow, job, page, is_patient
-        self._routes = writers_by_table(pipeline, page.system)
+        self._routes = writers_by_table(pipeline.routes, page.system)
         self._steps: list[_Step] = []
         self._size = 0
         self._refused: set[str] = set()

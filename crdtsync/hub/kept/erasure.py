@@ -7,31 +7,36 @@ from collections.abc import Callable, Collection, Iterator
 
 from msgspec.structs import replace
 
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.kept import pages
 from crdtsync.hub.kept.pages import Cascaded, Name, Page, Parts, Row
 from crdtsync.hub.kept.records import published
 from crdtsync.hub.logs import change_starts
 from crdtsync.hub.store import codec
+from crdtsync.hub.store.pii import Cipher
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
 IsErased = Callable[[str, str], bool]  # by entity and key
 
 
-def erase(pipeline: Pipeline, entity: str, keys: Collection[str]) -> None:
+def erase(store: State, cipher: Cipher | None, entity: str, keys: Collection[str]) -> None:
     """`keys` are all that the record has had.  Hold the pipeline's lock."""
-    store = pipeline.state
     for name, page in pages.load_all(store, list(pages.names(store))):
         if entity == page.entity or entity in page.reached:
             _purge(
-                pipeline, name, page, lambda of, key: of == entity and key in keys, in_cascades=entity in page.reached
+                store,
+                cipher,
+                name,
+                page,
+                lambda of, key: of == entity and key in keys,
+                in_cascades=entity in page.reached,
             )
 
 
-def purge_new_page(pipeline: Pipeline, name: Name, page: Page) -> None:
+def purge_new_page(store: State, cipher: Cipher | None, lock: FairLock, name: Name, page: Page) -> None:
     """A person's row stays in a system for a moment after the erasure, and another deletion can take it along."""
-    store = pipeline.state
     with_erasures = {each for each in (page.entity, *page.reached) if store.rows.get(change_starts.ERASURES + each)}
     if not with_erasures:
         return
@@ -39,13 +44,14 @@ def purge_new_page(pipeline: Pipeline, name: Name, page: Page) -> None:
     def is_erased(entity: str, key: str) -> bool:
         return entity in with_erasures and published(store, entity, [key])[0].erased
 
-    with pipeline.lock:
+    with lock:
         if (present := pages.load(store, name)) is not None:
-            _purge(pipeline, name, present, is_erased, in_cascades=not with_erasures.isdisjoint(page.reached))
+            _purge(store, cipher, name, present, is_erased, in_cascades=not with_erasures.isdisjoint(page.reached))
 
 
-def _purge(pipeline: Pipeline, name: Name, page: Page, is_erased: IsErased, *, in_cascades: bool) -> None:
-    store, cipher = pipeline.state, pipeline.cipher
+def _purge(
+    store: State, cipher: Cipher | None, name: Name, page: Page, is_erased: IsErased, *, in_cascades: bool
+) -> None:
     entries = {each.key: replace(each, cascade={}) for each in page.entries if not is_erased(page.entity, each.key)}
 
     def cascades() -> Iterator[Cascaded]:

@@ -82,7 +82,7 @@ class Keeper:
             page.cascades = list(parts.of(self._cascades(connector, deletions, page, parts)))
         name = pages.add(self._store, self._table, page, parts.in_pieces)
         self._recent.append(_Recent(name, {digest: key for digest, key in digests.items() if key in entries}))
-        erasure.purge_new_page(self._pipeline, name, page)
+        erasure.purge_new_page(self._store, self._pipeline.cipher, self._pipeline.lock, name, page)
 
     def _repeated(self, digests: dict[int, str]) -> set[str]:
         """The keys of the rows that were kept a moment ago, as they are."""
@@ -110,7 +110,7 @@ class Keeper:
         """It counts them in the page's entries."""
         entries = {entry.key: entry for entry in page.entries}
         writes = [write for write, row in doomed if sum(row.cascade.values()) <= CASCADE_ROWS_MAX]
-        writers = {route.flow.name: id for id, route in writers_by_table(self._pipeline, page.system).items()}
+        writers = {route.flow.name: id for id, route in writers_by_table(self._pipeline.routes, page.system).items()}
         unseen = {table for _, row in doomed for table in row.cascade}
         cut = {table for _, row in doomed if sum(row.cascade.values()) > CASCADE_ROWS_MAX for table in row.cascade}
         with suppress(NotImplementedError):

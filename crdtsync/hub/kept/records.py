@@ -7,7 +7,6 @@ from typing import Any
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Invalid
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.claims import table_id
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.records.merged import Published
@@ -16,9 +15,9 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
 
-def writers_by_table(pipeline: Pipeline, system: str) -> dict[str, Route]:
+def writers_by_table(all_routes: Mapping[str, Route], system: str) -> dict[str, Route]:
     """By `table_id`, the flows that keep rows of a system up to date."""
-    routes = (route for route in pipeline.routes.values() if route.flow.system == system and route.flow.outbound)
+    routes = (route for route in all_routes.values() if route.flow.system == system and route.flow.outbound)
     return {table_id(each.flow): each for each in routes if each.flow.deliver == "state" and not each.flow.dry_run}
 
 

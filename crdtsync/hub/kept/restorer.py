@@ -19,7 +19,7 @@ from crdtsync.hub.logs import undo_log
 from crdtsync.hub.logs.undo_log import Skipped
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.tasks.worker import Worker
+from crdtsync.hub.tasks.worker import Worker, WorkerContext
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -27,20 +27,20 @@ IDLE_SECONDS, BUSY_SECONDS = 0.5, 0.1  # between two looks for jobs
 PATIENCE_SECONDS = 30  # for which a job leaves a restored record to a flow that runs
 
 
-def restorers(pipeline: Pipeline, system: str) -> list[Worker]:
+def restorers(pipeline: Pipeline, context: WorkerContext, system: str) -> list[Worker]:
     """One, if the system can take rows back.  Its flows may have been turned round since they destroyed them."""
     with closing(new_connector(pipeline.config, system)) as connector:
-        return [Restorer(pipeline, system).worker] if connector.flows and connector.can("put_back") else []
+        return [Restorer(pipeline, context, system).worker] if connector.flows and connector.can("put_back") else []
 
 
 class Restorer:
     """It goes back in time, so a parent, which is deleted last, comes back first."""
 
-    def __init__(self, pipeline: Pipeline, system: str) -> None:
+    def __init__(self, pipeline: Pipeline, context: WorkerContext, system: str) -> None:
         self._pipeline, self._store, self._system = pipeline, pipeline.state, system
         self._waiting_since: dict[Job, float] = {}
         self._put_off: set[Job] = set()  # until the others are done, which may bring a row that they lack
-        self.worker = Worker(pipeline, f"put-back/{system}", self._run, system, lane=f"care/{system}")
+        self.worker = Worker(context, f"put-back/{system}", self._run, system, lane=f"care/{system}")
 
     def _run(self, worker: Worker) -> Steps[None]:
         waiting = sorted(jobs.waiting(self._store, self._system), key=lambda job: job.page.stamp, reverse=True)
@@ -73,7 +73,7 @@ class Restorer:
         if (flow := self._flow_of(job, page)) is None:
             reason = f"no flow writes {page.table} in {self._system}, which has local ids; put that flow back first"
             return self._give_up(job, page.entity, keys, reason)
-        if self._pipeline.paused(flow) or why_writes_wait(self._pipeline, flow):
+        if self._store.is_paused(flow.name) or why_writes_wait(self._pipeline, self.worker.context.witnesses, flow):
             self._waiting_since.pop(job, None)
             return False
         connector = self.worker.connector
@@ -97,7 +97,7 @@ class Restorer:
 
     def _flow_of(self, job: Job, page: Page) -> Flow | None:
         """The flow may have been corrected to name another table or key, which is often why its rows are wanted."""
-        if (route := writers_by_table(self._pipeline, self._system).get(job.page.table)) is not None:
+        if (route := writers_by_table(self._pipeline.routes, self._system).get(job.page.table)) is not None:
             return route.flow
         if page.has_local_ids:
             return None

@@ -44,7 +44,7 @@ class Merger:
         `links` are, by prefix, all whose edits are merged, including those of flows that were removed.
         """
         specs = fields.entity.fields
-        self.fields, self._routes, self._conflicts = fields, routes, conflicts
+        self.fields, self._routes, self.conflicts = fields, routes, conflicts
         self._filters = [route for route in routes if route.flow.where or route.flow.transform]
         self._policies = Policies(specs)
         self._service_edits = ServiceEdits(fields, self._policies)
@@ -203,7 +203,7 @@ class Merger:
     def _delete(self, record: Record, deleted_at: float) -> None:
         merged = record.merged
         for name in list(merged.conflicts):
-            self._conflicts.close(record, name, "lapsed", None, reason="The record was deleted.")
+            self.conflicts.close(record, name, "lapsed", None, reason="The record was deleted.")
         merged.exists, merged.deleted_at = False, deleted_at
         merged.values, merged.winners, merged.conflicts, merged.decisions = {}, {}, {}, {}
         for name in merged.store_edits.keys() - {EXISTS}:
@@ -232,7 +232,7 @@ class Merger:
 
     def _decide(self, record: Record, name: str, candidates: list[Candidate]) -> Candidate | None:
         """The winner, or None if the field has to wait for a person."""
-        spec, conflicts = self._policies.field(name), self._conflicts
+        spec, conflicts = self._policies.field(name), self.conflicts
         try:
             winner = self._policies.choose(name, candidates)
             if spec.merge not in POLICIES:  # the user's function
@@ -260,12 +260,12 @@ class Merger:
         if merged.open_conflict(name) == "manual":
             since = merged.conflicts[name].since
             contested = any(one.value != winner.value for one in candidates if since is None or one.time >= since)
-        if not contested or self._conflicts.logged(record, name, candidates):  # as under an earlier policy
+        if not contested or self.conflicts.logged(record, name, candidates):  # as under an earlier policy
             return False
         if name not in merged.values:  # both arrived at once: publish the earlier meanwhile
             merged.values[name] = candidates[-2].value
             set_winner(record, name, candidates[-2])
-        self._conflicts.open(record, name, spec, "manual", candidates, "" if spec.merge == "manual" else UNDATED)
+        self.conflicts.open(record, name, spec, "manual", candidates, "" if spec.merge == "manual" else UNDATED)
         return True
 
     def _waits_for_a_review(self, record: Record, name: str, winner: Candidate) -> bool:
@@ -276,7 +276,7 @@ class Merger:
         if not beyond(present, winner.value):
             return False
         published = Candidate("hub", "", record.merged.time_of(name), present, None, NEVER)
-        self._conflicts.open(record, name, self._policies.field(name), "review", [published, winner])
+        self.conflicts.open(record, name, self._policies.field(name), "review", [published, winner])
         return True
 
     def _map_updates(self, record: Record, stored: dict[str, Any]) -> dict[str, Any]:
@@ -296,10 +296,10 @@ class Merger:
             record.cause.time = work.clock.time()
             self._keep_row(work, record, values, record.cause.time)
         else:
-            self._conflicts.refuse(record, name, f"The resolution by {by} was refused: choose one of the sides.")
+            self.conflicts.refuse(record, name, f"The resolution by {by} was refused: choose one of the sides.")
             return
         record.cause.system = RESOLUTION
-        self._conflicts.close(record, name, "resolved", value, by=by, reason=reason)
+        self.conflicts.close(record, name, "resolved", value, by=by, reason=reason)
 
     def overrule(
         self, work: Work, record: Record, name: str, value: Any, at: float, *, is_dated: bool = False

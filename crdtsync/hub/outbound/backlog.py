@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from crdtsync.hub.commit.followers import FlowFollower
@@ -22,6 +23,7 @@ from crdtsync.hub.logs.change_log import ChangedRecord, SegmentEnd
 from crdtsync.hub.logs.cursors import Cursor, Ends, PageMissing, Position, UnreadPage
 from crdtsync.hub.records.stored import read_version
 from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Signal
 
 log = logging.getLogger("crdtsync.hub")
@@ -45,6 +47,12 @@ def flows_with_position(pipeline: Pipeline) -> set[str]:
         for name, route in pipeline.routes.items()
         if consumer_name(route) in consumers or (name in stored and stored[name].fingerprint == route.fingerprint)
     }
+
+
+def entities_with_row_readers(store: State, routes: Mapping[str, Route]) -> set[str]:
+    """Those with a one-way flow that has no cursor in the change log yet."""
+    one_way = (route for route in routes.values() if route.flow.outbound and not route.two_way)
+    return {each.flow.entity for each in one_way if cursors.load(store, each.flow.name, each.fingerprint) is None}
 
 
 class Backlog:

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 
 from crdtsync.hub.connector import Connector, Result
 from crdtsync.hub.core.pages import Item
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.dues import Due
 from crdtsync.hub.outbound.one_way import RowSource
@@ -98,8 +97,8 @@ class Batch:
 
 
 class Batches:
-    def __init__(self, pipeline: Pipeline) -> None:
-        self._pipeline = pipeline
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
         self.lock: AbstractContextManager[None] = nullcontext()  # under which the loop finds what is due
 
     def also_waiting(self, flows: Sequence[Delivery], held: Set[Delivery], paused: Set[Delivery]) -> set[Delivery]:
@@ -121,7 +120,7 @@ class Batches:
 
     def pieces(self, dues: Dues) -> Iterator[Piece]:
         for delivery, due in dues.items():
-            for keys, is_forced in batches_of(self._pipeline.state.rows, delivery, due, probes=True):
+            for keys, is_forced in batches_of(self._rows, delivery, due, probes=True):
                 by_flow = {delivery.flow.name: keys}
                 yield Piece(forced=by_flow) if is_forced else Piece(by_flow)
 

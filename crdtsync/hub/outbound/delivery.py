@@ -13,7 +13,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.core.pages import Item, Plan
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.gate.gate import WITHHELD
+from crdtsync.hub.gate.gate import WITHHELD, Gate
 from crdtsync.hub.gate.survey import Surveyor
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.kit.connector_faults import check_events
@@ -106,7 +106,7 @@ class Delivery:
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
         self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
-        self._writer = Writer(flow, self.failures, parts.worker)
+        self._writer = Writer(route, Gate(pipeline, self.worker.context.witnesses, route), self.failures, self.worker)
         self._mover: Mover | None = None
         if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
             self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
@@ -132,7 +132,7 @@ class Delivery:
 
     def close(self) -> None:
         self._postponed = None
-        self._pipeline.backpressure.note_idle([self.flow.name])
+        self.worker.context.backpressure.note_idle([self.flow.name])
         self.dues.close()
 
     def do_chores(self) -> Steps[None]:

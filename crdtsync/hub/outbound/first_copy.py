@@ -5,11 +5,12 @@ Until then, what its gate has withheld is not judged, and the flows that refer t
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing
 
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -18,13 +19,15 @@ BEGUN = ""  # in its place until then
 
 
 class FirstCopy:
-    def __init__(self, pipeline: Pipeline, route: Route, *, has_run: bool) -> None:
-        self._pipeline, self._rows, self._route = pipeline, pipeline.state.rows, route
+    def __init__(
+        self, config: HubConfig, store: State, route: Route, sources: Sequence[Route], *, has_run: bool
+    ) -> None:
+        """`sources` are the flows about its entity."""
+        self._config, self._store, self._rows, self._route = config, store, store.rows, route
         if (stored := self._rows.get(COPIED + route.flow.name)) is None:  # it is new, or version 0.2.0 has run it
             stored = route.fingerprint if has_run else BEGUN
             self._rows.put(COPIED + route.flow.name, stored)
         self.is_done = stored == route.fingerprint
-        sources = (pipeline.routes[flow.name] for flow in pipeline.config.flows_about(route.flow.entity))
         self._unread = [] if self.is_done else list(filter(self._is_scanned, sources))
         self._read_at = 0.0  # when the last of those backfills was seen to be complete
 
@@ -32,14 +35,14 @@ class FirstCopy:
         flow = source.flow
         if not (flow.inbound and flow.backfill):
             return False
-        with closing(new_connector(self._pipeline.config, flow.system)) as connector:
+        with closing(new_connector(self._config, flow.system)) as connector:
             return connector.can("scan") and not (flow.dry_run or flow.movements)
 
     def is_read(self) -> bool:
         """Whether the hub has all the records that the entity's sources had."""
         if not self._read_at:
-            self._unread = [source for source in self._unread if not is_backfilled(self._pipeline.state, source)]
-            self._read_at = 0 if self._unread else self._pipeline.clock.time()
+            self._unread = [source for source in self._unread if not is_backfilled(self._store, source)]
+            self._read_at = 0 if self._unread else self._store.clock.time()
         return bool(self._read_at)
 
     def note(self, delivered_until: float) -> None:

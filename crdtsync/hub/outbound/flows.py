@@ -39,7 +39,7 @@ from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.layout import joint_flows
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
 
 LANES_MAX = 4  # for the loops of one system and tier
 APART_LANES = 2  # for the flows of one system that are set apart
@@ -55,6 +55,7 @@ class OutboundFlows:
     def __init__(
         self,
         pipeline: Pipeline,
+        context: WorkerContext,
         system: str,
         source: Source,
         exchange: Exchange | None,
@@ -62,7 +63,8 @@ class OutboundFlows:
         compounds: Compounds,
     ) -> None:
         """It needs the `exchange` if the file has partitions.  `extend` lets features change the parts of a flow."""
-        self._pipeline, self._system, self._exchange, self._compounds = pipeline, system, exchange, compounds
+        self._pipeline, self._context, self._system = pipeline, context, system
+        self._exchange, self._compounds = exchange, compounds
         self._jobs: dict[str, Callable[[], Steps[None]]] = {}  # by flow
         self._lanes = Counter[str]()  # by tier, the loops so far
         self._have_run = flows_with_position(pipeline)
@@ -87,18 +89,19 @@ class OutboundFlows:
 
     def _parts(self, route: Route, source: Source, *, is_ordered: bool) -> FlowParts:
         pipeline, flow = self._pipeline, route.flow
-        worker = Worker(pipeline, queues.outbox(flow.name), lambda _: self._jobs[flow.name](), flow.system, [flow])
-        first_copy = FirstCopy(pipeline, route, has_run=flow.name in self._have_run)
+        worker = Worker(self._context, queues.outbox(flow.name), lambda _: self._jobs[flow.name](), flow.system, [flow])
+        sources = [pipeline.routes[each.name] for each in pipeline.config.flows_about(flow.entity)]
+        first_copy = FirstCopy(pipeline.config, pipeline.state, route, sources, has_run=flow.name in self._have_run)
         planner: Planner
         dues: DueSource
         holds: list[Callable[[], object]]
         if flow.deliver == "changes":
-            planner = dues = DueChanges(pipeline, route, worker)
+            planner = dues = DueChanges(route, worker, pipeline.change_log, pipeline.lock)
             holds = [lambda: pipeline.layouts.standing.format < 2]  # until then the log has no values
         else:
-            planner = TwoWay(pipeline, route) if route.two_way else OneWay(pipeline, route)
+            planner = TwoWay(pipeline, route, source.slow_reads) if route.two_way else OneWay(pipeline, route)
             dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=flow.name in self._have_run)
-            holds = [partial(why_writes_wait, pipeline, flow)]
+            holds = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
             holds += [lambda: not source.may_write(flow)] if route.two_way else []
         return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, holds, [])
 
@@ -108,7 +111,7 @@ class OutboundFlows:
             worker = first.worker
             self._jobs[first.flow.name] = partial(self._loop(worker, flows, is_joint=is_joint).run, lambda: flows)
         else:
-            shared = _SharedLoop(self._pipeline, flows, partial(self._loop, is_joint=is_joint))
+            shared = _SharedLoop(self._context, flows, partial(self._loop, is_joint=is_joint))
             self.workers.append(worker := shared.worker)
             for number, each in enumerate(flows):
                 self._jobs[each.flow.name] = partial(shared.run_apart, each, self._loop(each.worker, [each]))
@@ -120,11 +123,11 @@ class OutboundFlows:
     def _loop(self, worker: Worker, flows: Sequence[Delivery], *, is_joint: bool = False) -> DeliveryLoop:
         pipeline = self._pipeline
         if not flows[0].is_ordered:
-            return DeliveryLoop(pipeline, worker, flows, Batches(pipeline))
+            return DeliveryLoop(worker, flows, Batches(pipeline.state.rows))
         grouping = Grouping(pipeline, worker, self._ordered, self._compounds)
         if is_joint and self._exchange is not None and pipeline.config.partition is not None:
-            return RoundLoop(pipeline, worker, flows, grouping, self._exchange)
-        return DeliveryLoop(pipeline, worker, flows, grouping)
+            return RoundLoop(worker, flows, grouping, self._exchange)
+        return DeliveryLoop(worker, flows, grouping)
 
 
 def _pace(flow: Flow) -> object:
@@ -137,10 +140,10 @@ class _SharedLoop:
     """Its failures are shown as those of the flows."""
 
     def __init__(
-        self, pipeline: Pipeline, flows: list[Delivery], loop_for: Callable[[Worker, list[Delivery]], DeliveryLoop]
+        self, context: WorkerContext, flows: list[Delivery], loop_for: Callable[[Worker, list[Delivery]], DeliveryLoop]
     ) -> None:
         first = flows[0].flow
-        self.worker = Worker(pipeline, f"writer/{first.system}/{first.name}", self._run, first.system)
+        self.worker = Worker(context, f"writer/{first.system}/{first.name}", self._run, first.system)
         self._loop = loop_for(self.worker, flows)
         self._flows, self._together = {each.flow.name: each for each in flows}, flows
         self._apart = {each: Signal() for each in flows}  # set while it is

@@ -16,7 +16,6 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs.boundaries import OPEN
 from crdtsync.hub.outbound.batches import Batch, Batches, Dues, Piece
 from crdtsync.hub.outbound.delivery import Delivery, Interrupted, Postponed
@@ -30,11 +29,11 @@ WAITING_REVIEWS = 10  # times as many while a flow waits, or makes its first cop
 
 
 class DeliveryLoop:
-    def __init__(self, pipeline: Pipeline, worker: Worker, flows: Sequence[Delivery], batches: Batches) -> None:
+    def __init__(self, worker: Worker, flows: Sequence[Delivery], batches: Batches) -> None:
         """The `flows` have the same pace.  `worker` runs the loop, and has its connector."""
-        self._pipeline, self._clock, self._worker, self._batches = pipeline, pipeline.clock, worker, batches
+        self._context, self._clock, self._worker, self._batches = worker.context, worker.clock, worker, batches
         self._tiers, self._every = {each.flow.tier for each in flows}, flows[0].flow.every
-        self._review_seconds = refresh_seconds(pipeline.config)
+        self._review_seconds = refresh_seconds(worker.context.config)
         self._news = Signal()
         self._next_review = self._next_batch = 0.0
         self.active: list[Delivery] = []  # the flows that may write, as of the last review.  They are open
@@ -43,7 +42,7 @@ class DeliveryLoop:
 
     def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
         """Take turns until there are no `candidates`, or one is interrupted.  What is not committed is forgotten."""
-        store, self._next_review, self._next_batch, self.active = self._pipeline.state, 0, 0, []
+        store, self._next_review, self._next_batch, self.active = self._context.store, 0, 0, []
         try:
             with (
                 suppress(Interrupted),
@@ -97,7 +96,7 @@ class DeliveryLoop:
     def _review(self, candidates: Sequence[Delivery]) -> None:
         """Decide which flows may write."""
         # One read, so that flows which are paused together do not part.
-        pauses = self._pipeline.state.rows.packed(state.PAUSED, [each.flow.name for each in candidates])
+        pauses = self._context.store.rows.packed(state.PAUSED, [each.flow.name for each in candidates])
         paused = {each for each, pause in zip(candidates, pauses, strict=True) if pause is not None}
         surveys = [each.survey() for each in candidates if each not in paused]
         held = {each for each in candidates if not each.may_write()}
@@ -152,7 +151,7 @@ class DeliveryLoop:
         """Other work stands back for the critical flows that have a backlog."""
         if "critical" in self._tiers and not self._worker.failures and _has_backlog(dues):
             critical = (each.flow for each in dues if each.flow.tier == "critical")
-            self._pipeline.backpressure.note_behind(flow.name for flow in critical if not flow.rate)
+            self._context.backpressure.note_behind(flow.name for flow in critical if not flow.rate)
 
     def _commit(self, dues: Dues, asked: float) -> None:
         self._batches.advance(dues)
@@ -161,7 +160,7 @@ class DeliveryLoop:
             if delivery.worker.failures:
                 delivery.worker.succeeded()
         if "critical" in self._tiers and not _has_backlog(dues):
-            self._pipeline.backpressure.note_idle(each.flow.name for each in self.active)
+            self._context.backpressure.note_idle(each.flow.name for each in self.active)
 
     def _deliver(self, dues: Dues, piece: Piece) -> Steps[None]:
         """Return once each record is delivered or a dead letter.  Every attempt sends the record as it is then."""
@@ -216,7 +215,7 @@ class DeliveryLoop:
 
     def _stand_by(self, dues: Dues) -> None:
         """Other work need not stand back while these flows wait."""
-        self._pipeline.backpressure.note_idle(each.flow.name for each in dues)
+        self._context.backpressure.note_idle(each.flow.name for each in dues)
 
     def _go_on(self, flows: Iterable[Delivery]) -> None:
         if self._worker.stopping or any(each.worker.paused or not each.may_write() for each in flows):

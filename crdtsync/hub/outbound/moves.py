@@ -19,6 +19,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.core.pages import Invalid, Item
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.gate.gate import Gate
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import dead_letters
@@ -50,8 +51,8 @@ class Mover:
         self, pipeline: Pipeline, route: Route, planner: OneWay | TwoWay, worker: Worker, source: Source
     ) -> None:
         self._pipeline, self._route, self._flow, self._planner = pipeline, route, route.flow, planner
-        self.failures, self._worker, self._source = planner.failures, worker, source
-        self._writer = Writer(route.flow, planner.failures, worker)
+        self.failures, self._worker, self._source, self._clock = planner.failures, worker, source, worker.clock
+        self._writer = Writer(route, Gate(pipeline, worker.context.witnesses, route), planner.failures, worker)
         self._size = min(KEYS_AT_ONCE, route.flow.batch_size)
         self._agenda: dict[str, None] = {}  # the keys whose places to look at
         self._review: Iterator[str] | None = None
@@ -95,12 +96,12 @@ class Mover:
         echoed = [key for key in self._unechoed if places.get(key).move is None]
         self._unechoed.difference_update(echoed)
         self.notice(echoed)
-        if not self._agenda and self._review is None and self._pipeline.clock.monotonic() > self._next_review:
+        if not self._agenda and self._review is None and self._clock.monotonic() > self._next_review:
             self._review = places.all_keys()
         if not self._agenda and self._review is not None:
             self.notice(list(itertools.islice(self._review, self._size)))
             if not self._agenda:
-                self._review, self._next_review = None, self._pipeline.clock.monotonic() + REVIEW_SECONDS
+                self._review, self._next_review = None, self._clock.monotonic() + REVIEW_SECONDS
         keys = list(itertools.islice(self._agenda, self._size))
         for key in keys:
             del self._agenda[key]
@@ -118,7 +119,7 @@ class Mover:
             self.freed[key] = place.change
         if place.move is not None:
             return self._repeat(work, key, place.move)
-        if place.refusal is not None and self._pipeline.clock.time() < place.refusal.time + self._rest(key):
+        if place.refusal is not None and self._clock.time() < place.refusal.time + self._rest(key):
             return None
         if not place.doomed and len(place.records) != 1:
             return None
@@ -143,7 +144,7 @@ class Mover:
         if not move.answered:
             return self._item(work, key, move.to)
         patience = SILENCE_SECONDS if self._route.rules.history else ECHO_SECONDS
-        if self._pipeline.clock.time() > move.answered + patience and self._source.has_read_until(move.answered):
+        if self._clock.time() > move.answered + patience and self._source.has_read_until(move.answered):
             self._finish(work, key, move.to)  # there was no row, or the event was lost
         else:
             self._unechoed.add(key)
@@ -172,9 +173,7 @@ class Mover:
         if key != start:
             return ""
         wanted, composite = places.get(start).records[0], len(self._flow.key_paths) > 1
-        spare = spare_keys.spare_key(
-            start, wanted, self._attempts[start], self._pipeline.clock.random, composite=composite
-        )
+        spare = spare_keys.spare_key(start, wanted, self._attempts[start], self._clock.random, composite=composite)
         is_free = work.entity(self._flow.entity).row(spare) is None and not places.is_moving(spare)
         if is_free and len(spare.encode()) <= state.KEY_BYTES_MAX:
             return spare
@@ -183,8 +182,8 @@ class Mover:
 
     def _wait_for_parked(self, work: Work, key: str, record_key: str) -> None:
         moved = work.record(self._flow.entity, record_key).merged.moved
-        since = self._parked_since.setdefault(record_key, self._pipeline.clock.monotonic())
-        if moved is not None and self._pipeline.clock.monotonic() > since + SILENCE_SECONDS:
+        since = self._parked_since.setdefault(record_key, self._clock.monotonic())
+        if moved is not None and self._clock.monotonic() > since + SILENCE_SECONDS:
             self._attempts[key] = 1
             reason = (
                 f"A system has given the key {moved.key!r} to a second row, and the first has no new key yet. "
@@ -240,8 +239,8 @@ class Mover:
             yield delay
 
     def _await_echoes(self, keys: list[str]) -> Steps[None]:
-        deadline = self._pipeline.clock.monotonic() + ECHO_SECONDS
-        while keys and self._pipeline.clock.monotonic() < deadline and not self._worker.stopping:
+        deadline = self._clock.monotonic() + ECHO_SECONDS
+        while keys and self._clock.monotonic() < deadline and not self._worker.stopping:
             if Places(Work(self._pipeline.state), self._route).get(keys[-1]).move is None:
                 keys.pop()
             else:
@@ -259,9 +258,7 @@ class Mover:
         elif self._will_be_reported(work, key, move, result):
             event = result.event if move.to else None
             version = None if event is None else event.time if event.version is None else event.version
-            places.put(
-                key, replace(places.without_refusal(key), move=Move(move.to, self._pipeline.clock.time(), version))
-            )
+            places.put(key, replace(places.without_refusal(key), move=Move(move.to, self._clock.time(), version)))
             if event is not None:
                 Spellings(work, self._route).learn_from(move.to, event)
             self.notice([move.to] if move.to else [])
@@ -311,4 +308,4 @@ class Mover:
                 places.without_refusal(key)
             self.failures.note(work, item, Result("rejected", reason), self._attempts[key])
             self._pipeline.stats.count(self._flow.name, "out", "dead")
-        places.put(key, replace(place, refusal=Refusal(letter, reason, self._pipeline.clock.time())))
+        places.put(key, replace(place, refusal=Refusal(letter, reason, self._clock.time())))

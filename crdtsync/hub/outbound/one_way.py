@@ -36,7 +36,7 @@ class OneWay:
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         flow, rows = route.flow, pipeline.state.rows
         self._pipeline, self._rows, self._route, self._flow, self._mapper = pipeline, rows, route, flow, route.mapper
-        self.failures = Failures(pipeline, route)
+        self.failures = Failures(pipeline.config, pipeline.state, route)
         self._selects = bool(flow.map or flow.read_only or (route.mapper.fields.personal and not flow.pii))
         # A flow that sends only part of the records remembers what it sent, to skip changes of the rest.
         self._remembers = self._selects or bool(flow.where or flow.transform)

@@ -10,6 +10,7 @@ from crdtsync.hub.connector import Event, Result
 from crdtsync.hub.core.pages import Invalid, Item, Plan
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits.aliases import note_aliases
+from crdtsync.hub.edits.slow_reads import SlowReads
 from crdtsync.hub.extension import Levels
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
 from crdtsync.hub.links.intent import Intent
@@ -26,12 +27,13 @@ from crdtsync.hub.records.work import Work
 
 
 class TwoWay:
-    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+    def __init__(self, pipeline: Pipeline, route: Route, slow_reads: SlowReads | None = None) -> None:
+        """`slow_reads` are those of the system, if it is being read."""
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
-        self._settled = SettledWrites(route)
+        self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
         self.levels = route.extension.level_planner(route)
-        self.failures = Failures(pipeline, route)
+        self.failures = Failures(pipeline.config, pipeline.state, route)
 
     # -- plan
 
@@ -227,7 +229,7 @@ class TwoWay:
         version = None if event is None else event.time if event.version is None else event.version
         intent, applied = link.intent or item.intent, result.status == "ok"
         if applied and version is None and route.rules.history:
-            self._pipeline.slow_reads.note_write(self._flow.system, route.link_prefix + record.key, intent)
+            self._slow_reads.note_write(route.link_prefix + record.key, intent)
         self._store_link(record, link.answered(route.rules, intent, after, version, when, applied=applied))
         self.levels.confirm(work, record, link, intent, result, after)
         if event is not None and event.ref is not None:

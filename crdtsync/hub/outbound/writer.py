@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from crdtsync.hub.config.checks import copies_json_null
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.core.pages import Item
 from crdtsync.hub.gate.gate import Gate
@@ -12,7 +13,6 @@ from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.outbound.failures import Failures
-from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import Worker, explain
 
@@ -27,11 +27,10 @@ def _without_json_null(write: Write) -> Write:
 
 
 class Writer:
-    def __init__(self, flow: Flow, failures: Failures, worker: Worker) -> None:
-        self._flow, self._failures, self._worker = flow, failures, worker
-        self._may_have_json_null = copies_json_null(worker.pipeline.config, flow)
-        route = worker.pipeline.routes[flow.name]
-        self._mapper, self._gate = route.mapper, Gate(worker.pipeline, route)
+    def __init__(self, route: Route, gate: Gate, failures: Failures, worker: Worker) -> None:
+        self._flow, self._mapper, self._gate = route.flow, route.mapper, gate
+        self._failures, self._worker, self._clock = failures, worker, worker.clock
+        self._may_have_json_null = copies_json_null(worker.context.config, route.flow)
         self._free_at = 0.0  # when the rate limit allows the next write
 
     def keep_rate(self, count: int) -> Steps[None]:
@@ -39,17 +38,17 @@ class Writer:
         rate, share = self._flow.rate, self._flow.own_keys
         if not (rate and count):
             return
-        yield self._free_at - self._worker.clock.monotonic()
+        yield self._free_at - self._clock.monotonic()
         if share is None or rate >= 1:
-            self._free_at = self._worker.clock.monotonic() + count / rate
+            self._free_at = self._clock.monotonic() + count / rate
         else:  # one record from each partition at once would exceed the flow's rate, so they take turns
-            yield (share.number / share.partitions / rate - self._worker.clock.time()) % (1 / rate)
-            self._free_at = self._worker.clock.monotonic() + (count - 0.5) / rate  # which is in time for its next turn
+            yield (share.number / share.partitions / rate - self._clock.time()) % (1 / rate)
+            self._free_at = self._clock.monotonic() + (count - 0.5) / rate  # which is in time for its next turn
 
     def send(self, items: list[Item]) -> list[Result]:
         """One result for each item.  Raises Unavailable if the system as a whole fails, and TransactionRefused."""
         flow, sendable = self._flow, [item for item in items if not item.error]
-        started = self._worker.clock.monotonic()
+        started = self._clock.monotonic()
         try:
             results = iter(self._gate.write(self._worker.connector, sendable, self._call) if sendable else ())
         except TransactionRefused:
@@ -57,9 +56,7 @@ class Writer:
         except Exception as error:
             wait = error.retry_after if isinstance(error, Unavailable) else 0
             raise Unavailable(self._failures.scrub(explain(error), *sendable), retry_after=wait) from error
-        self._worker.pipeline.stats.latency(
-            flow.name, "deliver", [self._worker.clock.monotonic() - started], len(sendable)
-        )
+        self._worker.context.stats.latency(flow.name, "deliver", [self._clock.monotonic() - started], len(sendable))
         return [Result("rejected", item.error) if item.error else next(results) for item in items]
 
     def _call(self, items: list[Item]) -> list[Result]:

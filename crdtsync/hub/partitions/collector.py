@@ -23,15 +23,16 @@ from crdtsync.hub.partitions.fetchers import DividedStream, outlet_name
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.partitions.portions import Order, Portion
 from crdtsync.hub.partitions.remote import Outlet
+from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.tasks.worker import Worker
 
 
-def collected_pages(exchange: Exchange, position: Any, worker: Worker) -> Iterator[Page]:
+def collected_pages(exchange: Exchange, cipher: Cipher | None, position: Any, worker: Worker) -> Iterator[Page]:
     """In place of `Connector.stream`, once the dispatcher has attached all partitions.  Raises Unavailable."""
-    pipeline, session = worker.pipeline, worker.clock.unique_id()
-    with closing(DividedStream(pipeline.config, worker.system, pipeline.cipher)) as divided:
+    context, session = worker.context, worker.clock.unique_id()
+    with closing(DividedStream(context.config, worker.system, cipher)) as divided:
         outlets: dict[str, Outlet] = {}
-        greeting = ["attach", session, pipeline.state.node.name, divided.terms]
+        greeting = ["attach", session, context.store.node.name, divided.terms]
         for number in range(divided.divider.partitions):
             try:
                 outlet, answer = exchange.find_outlet(number, outlet_name(worker.system), greeting)

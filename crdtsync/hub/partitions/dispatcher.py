@@ -19,13 +19,13 @@ from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
 from crdtsync.hub.connector import Gap, Page, Unavailable
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.partitions.divider import Divider
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.inlet import Receiver
 from crdtsync.hub.partitions.parcels import Parcel
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.worker import WAKE, Worker
 
 PARCELS_AHEAD = 12  # that may wait for a partition while the stream is read on
@@ -38,10 +38,9 @@ Stage = Literal["sent", "done", "dropped"]  # of a parcel
 class Dispatcher:
     """Of one system.  Only the thread of its stream uses it."""
 
-    def __init__(self, pipeline: Pipeline, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
+    def __init__(self, store: State, divider: Divider, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
         """`flows` are the partitioned ones that read it."""
-        self._exchange, self._system, self._rows = exchange, system, pipeline.state.rows
-        self._divider = Divider(pipeline.config, system, pipeline.cipher)
+        self._exchange, self._system, self._rows, self._divider = exchange, system, store.rows, divider
         # The flows that are back in the file, until the partitions have stored a gap for them.
         self._returned = [flow for flow in flows if self._rows.get(state.UNREAD + flow.name)]
         self._couriers: list[_Courier] = []

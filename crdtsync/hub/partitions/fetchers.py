@@ -80,12 +80,12 @@ class Fetchers:
         self._users = Counter[str]()
 
     @contextmanager
-    def using(self, worker: Worker) -> Iterator[Fetcher]:
+    def using(self, worker: Worker, cipher: Cipher | None) -> Iterator[Fetcher]:
         """Around the time in which a partition's `worker` takes the parcels of its system."""
-        system, config, cipher = worker.system, worker.pipeline.config, worker.pipeline.cipher
+        system, config = worker.system, worker.context.config
         with self._lock:
             if system not in self._by_system:
-                node = worker.pipeline.state.node.name
+                node = worker.context.store.node.name
                 self._by_system[system] = Fetcher(
                     node, lambda: DividedStream(config, system, cipher), worker.message_for
                 )

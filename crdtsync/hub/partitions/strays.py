@@ -16,7 +16,7 @@ LOOK_SECONDS = 1.0
 
 def look_for_strays(file: HubConfig, worker: Worker) -> Steps[None]:
     """The status has a warning for each entity until they are deleted."""
-    store, warnings = worker.pipeline.state, []
+    store, warnings = worker.context.store, []
     for entity in (name for name, each in file.entities.items() if each.is_partitioned):
         if (name := next(store.bucket.keys(f"{entity}:"), None)) is not None:
             own_bucket = bucket_of(file, entity, name.removeprefix(f"{entity}:"))

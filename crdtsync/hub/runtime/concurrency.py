@@ -76,8 +76,8 @@ class Concurrency:
         pipeline, members = self._pipeline, self._other_members()
         beats = {node: beat for node, beat in self._beats().items() if node in members and not beat["stopped"]}
         with pipeline.work():  # the heartbeats come first: all that was written before them is joined now
-            joined = pipeline.copies.head
-        pages = (page for page in pipeline.copies.pages() if page.id <= joined.get(page.node, ""))
+            joined = pipeline.committer.copies.head
+        pages = (page for page in pipeline.committer.copies.pages() if page.id <= joined.get(page.node, ""))
         self._store.rows.delete_all([page.key for page in pages if not self._is_needed(page, beats, now)])
 
     def _is_needed(self, page: PageInfo, beats: Beats, now: float) -> bool:

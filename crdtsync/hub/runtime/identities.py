@@ -15,10 +15,13 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity import known, restores
 from crdtsync.hub.identity.guard import QUOTA_SECONDS, Guard
+from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.tasks.worker import Worker
+from crdtsync.hub.tasks.worker import Worker, WorkerContext
 
 TICK_SECONDS = 0.25
 MARK_SECONDS = 2.0  # at least between two marks, while there are changes
@@ -28,17 +31,19 @@ QUOTA_RETRY_SECONDS = 5.0
 CHANGES = (("in", "applied"), ("out", "delivered"))  # outcomes in the statistics
 
 
-def expect_witnesses(pipeline: Pipeline) -> None:
+def expect_witnesses(config: HubConfig, store: State, witnesses: Witnesses) -> None:
     """Call it before any role starts, and before the first heartbeat."""
-    beats = [beat["time"] for _, beat in pipeline.state.rows.items(state.HEARTBEATS)]
-    pipeline.witnesses.state_time = min(max(beats, default=math.inf), pipeline.clock.time())
-    for system in pipeline.config.systems:
-        before = known.load(pipeline.state, system)
-        if before is not None and (before.left or pipeline.state.rows.get(f"{state.POSITIONS}{system}/stream")):
-            pipeline.witnesses.expect(system)
+    beats = [beat["time"] for _, beat in store.rows.items(state.HEARTBEATS)]
+    witnesses.state_time = min(max(beats, default=math.inf), store.clock.time())
+    for system in config.systems:
+        before = known.load(store, system)
+        if before is not None and (before.left or store.rows.get(f"{state.POSITIONS}{system}/stream")):
+            witnesses.expect(system)
 
 
-def with_guard(pipeline: Pipeline, system: str, workers: list[Worker], source: Source) -> list[Worker]:
+def with_guard(
+    pipeline: Pipeline, context: WorkerContext, system: str, workers: list[Worker], source: Source
+) -> list[Worker]:
     """The tasks of a system, which have not started yet, and a watcher if any system can tell who it is."""
     config, cheap = pipeline.config, {}
     for name in config.systems:
@@ -47,10 +52,10 @@ def with_guard(pipeline: Pipeline, system: str, workers: list[Worker], source: S
                 cheap[name] = connector.scans_cheaply
     if not cheap or not workers:
         return workers
-    guard = Guard(pipeline, system, source.gaps.note_move) if system in cheap else None
+    guard = Guard(pipeline, context.witnesses, system, source.gaps.note_move) if system in cheap else None
     for worker in workers:
         worker.guard = guard
-    watcher = Watcher(pipeline, system, guard, source.has_read_until, is_cheap=cheap.get(system, False))
+    watcher = Watcher(pipeline, context, system, guard, source.has_read_until, is_cheap=cheap.get(system, False))
     return [*workers, watcher.worker]
 
 
@@ -58,6 +63,7 @@ class Watcher:
     def __init__(
         self,
         pipeline: Pipeline,
+        context: WorkerContext,
         system: str,
         guard: Guard | None,
         has_read_until: Callable[[float], bool],
@@ -74,7 +80,7 @@ class Watcher:
         self._busy = 0.0  # there were changes after this time, which no mark has followed yet
         self._looked_at, self._marked_at = -self._look_every, -self._mark_every
         self._has_failed = False
-        self.worker = Worker(pipeline, f"identity/{system}", self._run)
+        self.worker = Worker(context, f"identity/{system}", self._run)
 
     def _run(self, worker: Worker) -> Steps[None]:
         restores.release(self._pipeline, self._system, self._has_read_until)
@@ -96,7 +102,8 @@ class Watcher:
         wants_mark = bool(self._busy) and now >= self._marked_at + self._mark_every
         wants_mark |= guard.awaits_standbys and now >= self._looked_at + self._retry_after
         is_due = now >= self._looked_at + (self._retry_after if is_troubled else self._look_every)
-        if (is_due or (wants_mark and not is_troubled)) and not all(map(self._pipeline.paused, self._flows)):
+        paused = (self._pipeline.state.is_paused(flow.name) for flow in self._flows)
+        if (is_due or (wants_mark and not is_troubled)) and not all(paused):
             self._look(guard, leaves_mark=wants_mark)
 
     def _count_changes(self) -> None:

@@ -26,7 +26,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.feeds import refresh_seconds
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
-from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.verification.budget import Budget
 
 if TYPE_CHECKING:
@@ -48,30 +48,30 @@ def consumer_names(entity: str) -> tuple[str, str]:
     return f"hub-records:{entity}", f"hub-links:{entity}"
 
 
-def workers(pipeline: Pipeline, exchange: Exchange | None, budget: Budget) -> list[Worker]:
+def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | None, budget: Budget) -> list[Worker]:
     """It needs the `exchange` if the file has partitions."""
-    found = [Worker(pipeline, "merge", partial(_serve, pipeline), lane=LANE)]
+    found = [Worker(context, "merge", partial(_serve, pipeline), lane=LANE)]
     if not pipeline.layouts.standing.alone:
         concurrency = Concurrency(pipeline)
         concurrency.look()  # before the systems' tasks start
-        found.append(Worker(pipeline, "copies", concurrency.run, lane=LANE))
+        found.append(Worker(context, "copies", concurrency.run, lane=LANE))
     for entity in pipeline.config.entities:
-        pipeline.progress.unfollowed.add(entity)
+        context.progress.unfollowed.add(entity)
         if pipeline.state.rows.get(state.POLICIES + entity) is None:
             pipeline.state.rows.put(state.POLICIES + entity, _rules(pipeline, entity))
-        found.append(Worker(pipeline, f"records/{entity}", partial(_follow_records, pipeline, entity), lane=LANE))
+        found.append(Worker(context, f"records/{entity}", partial(_follow_records, pipeline, entity), lane=LANE))
         if not pipeline.layouts.standing.alone:  # otherwise every link is merged as it is written
-            found.append(Worker(pipeline, f"links/{entity}", partial(_follow_links, pipeline, entity), lane=LANE))
+            found.append(Worker(context, f"links/{entity}", partial(_follow_links, pipeline, entity), lane=LANE))
         if pipeline.config.entities[entity].sql:
             from crdtsync.hub.derived.deriver import derive  # only a hub that has one loads the query's modules
 
-            found.append(Worker(pipeline, f"derived/{entity}", partial(derive, pipeline, exchange, entity, budget)))
+            found.append(Worker(context, f"derived/{entity}", partial(derive, pipeline, exchange, entity, budget)))
     if exchange is not None and pipeline.config.partition is not None:
-        found += _outlets(pipeline, exchange)
+        found += _outlets(pipeline, context, exchange)
     return found
 
 
-def _outlets(pipeline: Pipeline, exchange: Exchange) -> Iterator[Worker]:
+def _outlets(pipeline: Pipeline, context: WorkerContext, exchange: Exchange) -> Iterator[Worker]:
     """A partition has one for each derived entity that reads it."""
     file = pipeline.config.file
     assert file is not None
@@ -79,7 +79,7 @@ def _outlets(pipeline: Pipeline, exchange: Exchange) -> Iterator[Worker]:
         if pipeline.config.entities.keys() & partitioned_sources(file, name):
             from crdtsync.hub.derived.outlet import serve
 
-            yield Worker(pipeline, f"outlet/{name}", partial(serve, pipeline, exchange, name))
+            yield Worker(context, f"outlet/{name}", partial(serve, pipeline, exchange, name))
 
 
 # -- writes through the API
@@ -107,7 +107,7 @@ def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[No
 def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, worker: Worker) -> float | None:
     """Returns the seconds to rest, or None if nothing has changed."""
     if (batch := consumer.next(timeout=0)) is None:
-        pipeline.progress.unfollowed.discard(entity)
+        worker.context.progress.unfollowed.discard(entity)
         return None
     with pipeline.lock if len(batch) else nullcontext():  # a merge writes a ledger's count before the record's row
         written = service_writes(pipeline.state, entity, batch)
@@ -118,7 +118,7 @@ def _merge_next_writes(pipeline: Pipeline, entity: str, consumer: Consumer, work
         consumer.commit()
     worker.succeeded()
     if len(batch) < BATCH_SIZE:
-        pipeline.progress.unfollowed.discard(entity)
+        worker.context.progress.unfollowed.discard(entity)
     # After ignored batches it catches up at once, which spares the commits from reading maps.
     return 0 if len(batch) in (0, BATCH_SIZE) else LINGER if written else LINGER_OWN
 
@@ -186,7 +186,7 @@ def _merge_next_links(pipeline: Pipeline, entity: str, consumer: Consumer, worke
             consumer.commit()
         worker.succeeded()
     if batch is None or len(batch) < BATCH_SIZE:
-        pipeline.progress.merged_links.advance(entity, began)
+        worker.context.progress.merged_links.advance(entity, began)
     # An empty batch stands for this node's own, and there may always be more of those.
     return None if batch is None else 0 if len(batch) else LINGER_OWN
 
@@ -239,7 +239,7 @@ def _serve(pipeline: Pipeline, worker: Worker) -> Steps[None]:
     remerging, arrived = _remerge(pipeline), Signal()
     with closing(queues.Reader(pipeline.state, queues.MERGE, arrived)) as reader:
         while not worker.stopping:
-            busy = not pipeline.progress.unfollowed and next(remerging, False)
+            busy = not worker.context.progress.unfollowed and next(remerging, False)
             arrived.clear()
             for key, request in (entries := reader.take()):
                 with pipeline.lock:

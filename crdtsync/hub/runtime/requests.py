@@ -14,6 +14,7 @@ from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.kept import erasure
 from crdtsync.hub.links.edit import EXISTS
 from crdtsync.hub.logs import change_starts
+from crdtsync.hub.logs.event_log import EventLog
 from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
 from crdtsync.hub.merge.policies import RESOLUTION
 from crdtsync.hub.merge.publishing import publish
@@ -70,12 +71,10 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str, *, al
 
 def resolve_doubt(pipeline: Pipeline, work: Work, row: dict[str, Any], value: Any, by: str, reason: str) -> None:
     """Decide whether a database's level was a count."""
-    record = work.record(row["entity"], row["key"])
-    if (at := doubted_counts.resolve(pipeline.conflicts, record, row, value, by, reason)) is not None:
+    merger, record = pipeline.mergers[row["entity"]], work.record(row["entity"], row["key"])
+    if (at := doubted_counts.resolve(merger.conflicts, record, row, value, by, reason)) is not None:
         record.cause.correlation, record.cause.system = row["correlation"], RESOLUTION
-        record.cause.time = pipeline.mergers[record.entity].overrule(
-            work, record, row["field"], value, at, is_dated=True
-        )
+        record.cause.time = merger.overrule(work, record, row["field"], value, at, is_dated=True)
 
 
 def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
@@ -86,10 +85,10 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
         rows.delete_all([prefix + id for id, row in rows.items(prefix) if _is_about(row, entity, key, keys)])
     _erase_examples(pipeline, entity, keys)
-    erasure.erase(pipeline, entity, keys)
+    erasure.erase(pipeline.state, pipeline.cipher, entity, keys)
     names = [f"{entity}:{each}" for each in keys]
     for name in names:
-        pipeline.event_log.erase(name)
+        EventLog(pipeline.state).erase(name)
     with pipeline.work() as work:
         record, now = work.record(entity, key), pipeline.clock.time()
         winners = {EXISTS: Winner("forget", now)}

@@ -40,7 +40,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.tables.keeper import with_table_keeper
 from crdtsync.hub.tasks.steps import Scheduler, Steps
 from crdtsync.hub.tasks.threads import Threads
-from crdtsync.hub.tasks.worker import Worker
+from crdtsync.hub.tasks.worker import Worker, WorkerContext
 from crdtsync.hub.tracing.startup import spans_for
 from crdtsync.hub.upkeep import Upkeep
 from crdtsync.hub.verification.budget import Budget
@@ -101,13 +101,14 @@ class Hub:
     ) -> None:
         file, config = config, config if config.partition is not None else layout.main_part(config)
         self.node, self.config, self.pipeline = node, file, Pipeline(node, config, spans_for(config, node.name))
+        self.context = WorkerContext(config, self.pipeline.state, self.pipeline.stats)
         self.partitions: PartitionHost | None = None  # runs those of the file's partitions that this node holds
         self._exchange, self._scheduler = _exchange, scheduler or Threads()
         self.pipeline.layouts.stop_merging()
         reconfiguration.check(self.pipeline)
         store_origins(config, self.pipeline.state)
-        note_starts(self.pipeline)
-        expect_witnesses(self.pipeline)
+        note_starts(config, self.pipeline.state, self.pipeline.routes)
+        expect_witnesses(config, self.pipeline.state, self.context.witnesses)
         self._coordination = coordination_for(self.pipeline.state, config)
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their tasks are still ending
@@ -120,12 +121,12 @@ class Hub:
         self.address = self._server.address if self._server else ""
         self._upkeep = Upkeep(self.pipeline)
         self._stop_confirming: Callable[[], None] = lambda: None
-        self._supervisor = Worker(self.pipeline, "roles", self._supervise)
+        self._supervisor = Worker(self.context, "roles", self._supervise)
         try:
             self._stop_confirming = offer_confirmations(self.pipeline.state)
             if self.pipeline.spans:
                 self.pipeline.spans.tracer.open()
-            note_addresses(self.pipeline)
+            note_addresses(self.pipeline.state, self.pipeline.routes)
             reconfiguration.publish(self.pipeline)
             if config is not file:
                 self.partitions = _partition_host(node, file)
@@ -179,7 +180,7 @@ class Hub:
 
     def webhook_app(self) -> WebhookApp:
         """Return an ASGI application that receives this hub's webhooks.  Each event loop needs its own."""
-        app = WebhookApp(self.pipeline)
+        app = WebhookApp(self.pipeline, self.context.backpressure)
         app.inbox.recount()
         self._apps.append(app)
         return app
@@ -271,36 +272,38 @@ class Hub:
         return format
 
     def _workers(self, role: str) -> list[Worker]:
-        pipeline = self.pipeline
+        pipeline, context = self.pipeline, self.context
         if role == MERGE:
             reconfiguration.drop_leftovers(pipeline)
             found = [
-                *merging.workers(pipeline, self._exchange, self._budget),
-                *self._upkeep.workers(),
-                Worker(pipeline, "upgrade", partial(upgrade.convert, pipeline), lane="upkeep"),
+                *merging.workers(pipeline, context, self._exchange, self._budget),
+                *self._upkeep.workers(context),
+                Worker(context, "upgrade", partial(upgrade.convert, pipeline), lane="upkeep"),
             ]
             if self.partitions is not None:
-                found.append(Worker(pipeline, "strays", partial(look_for_strays, self.config)))
+                found.append(Worker(context, "strays", partial(look_for_strays, self.config)))
             return found
-        source = Source(pipeline, role, self._exchange)
-        outbound = OutboundFlows(pipeline, role, source, self._exchange, extend, WholeDocuments(pipeline))
+        source = Source(pipeline, context, role, self._exchange)
+        compounds = WholeDocuments(pipeline.config, pipeline.state)
+        outbound = OutboundFlows(pipeline, context, role, source, self._exchange, extend, compounds)
         deliveries = {name: each for name, each in outbound.deliveries.items() if each.flow.deliver == "state"}
         workers = [*source.workers.values(), *outbound.workers]
         if self.partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
-            writer = JointWriter(pipeline, self.partitions.exchange, role, joint).worker
+            writer = JointWriter(context, self.partitions.exchange, role, joint).worker
             writer.has_record = self.partitions.has_record
             workers.append(writer)
         if self.partitions is not None and any(role in held_systems(self.config, name) for name in pipeline.mergers):
             from crdtsync.hub.derived.holds import grant_holds  # only a hub that has a derived entity loads those
 
-            job = partial(grant_holds, pipeline, self.partitions.exchange.cuts, role)
-            workers.append(Worker(pipeline, f"holds/{role}", job))
-        gatekeeper = Gatekeeper(pipeline, role, source, deliveries.values())
+            job = partial(grant_holds, pipeline.state, self.partitions.exchange.cuts, role)
+            workers.append(Worker(context, f"holds/{role}", job))
+        gatekeeper = Gatekeeper(pipeline, context, role, source, deliveries.values())
         workers += [gatekeeper.worker] if gatekeeper.is_needed else []
-        workers += restorers(pipeline, role)
-        verifier = Verifier(pipeline, role, source, deliveries, self._budget)
-        workers = with_table_keeper(pipeline, role, [*workers, verifier.worker] if verifier.has_flows else workers)
-        return with_guard(pipeline, role, workers, source)
+        workers += restorers(pipeline, context, role)
+        verifier = Verifier(pipeline, context, role, source, deliveries, self._budget)
+        workers += [verifier.worker] if verifier.has_flows else []
+        workers = with_table_keeper(pipeline, context, role, workers)
+        return with_guard(pipeline, context, role, workers, source)
 
     def _write_heartbeat(self) -> None:
         beat = {

@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import cursors
+from crdtsync.hub.outbound.backlog import entities_with_row_readers
 from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
@@ -86,7 +87,7 @@ def convert(pipeline: Pipeline, worker: Worker) -> Steps[None]:
     while not worker.stopping:
         unconverted = [name for name in unconverted if not Progress(*rows.get(state.CONVERTED + name, ())).done]
         # A flow that reads the records' rows would deliver those that are converted.
-        read = pipeline.entities_with_row_readers() if unconverted else set()
+        read = entities_with_row_readers(pipeline.state, pipeline.routes) if unconverted else set()
         ready = [name for name in unconverted if pipeline.layouts[name].settles and name not in read]
         for entity in itertools.takewhile(lambda _: not worker.stopping, ready):
             started = pipeline.clock.monotonic()

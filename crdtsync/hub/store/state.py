@@ -214,6 +214,9 @@ class State:
             raise ConfigError(f"The hub's state has format {found}; this version reads {FORMAT}. Upgrade crdtsync.")
         return found is not None
 
+    def is_paused(self, flow: str) -> bool:
+        return self.rows.get(PAUSED + flow) is not None
+
     def maps(self, names: list[str]) -> list[dict[str, Any]]:
         """The values of many records; an empty dict for one that does not exist."""
         if len(names) < 2:  # as in `Rows.packed`

@@ -21,7 +21,7 @@ from crdtsync.hub.store import state
 from crdtsync.hub.tables.differences import Differences
 from crdtsync.hub.tables.likeness import Likeness, new_tables
 from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.tasks.worker import Worker
+from crdtsync.hub.tasks.worker import Worker, WorkerContext
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -42,22 +42,22 @@ class Known(Struct):
     is_incomplete: bool = False  # it lacks values until all records are delivered again
 
 
-def with_table_keeper(pipeline: Pipeline, system: str, workers: list[Worker]) -> list[Worker]:
+def with_table_keeper(pipeline: Pipeline, context: WorkerContext, system: str, workers: list[Worker]) -> list[Worker]:
     """The tasks of a system, which have not started yet, and a keeper if its flows need one."""
     flows = [flow for flow in pipeline.config.flows_of(system) if flow.outbound and not flow.dry_run]
     flows = [flow for flow in flows if flow.table_like or flow.all_columns]
     if not flows or not new_connector(pipeline.config, system).can("catalogue"):
         return workers
-    keeper = TableKeeper(pipeline, system, flows)
+    keeper = TableKeeper(pipeline, context, system, flows)
     for worker in workers:
         worker.is_held = lambda: not keeper.has_begun
     return [*workers, keeper.worker]
 
 
 class TableKeeper:
-    def __init__(self, pipeline: Pipeline, system: str, flows: list[Flow]) -> None:
+    def __init__(self, pipeline: Pipeline, context: WorkerContext, system: str, flows: list[Flow]) -> None:
         self._pipeline, self._store, self._system, self._flows = pipeline, pipeline.state, system, flows
-        self.worker = Worker(pipeline, f"tables/{system}", self._run, system, lane=f"care/{system}")
+        self.worker = Worker(context, f"tables/{system}", self._run, system, lane=f"care/{system}")
         self.has_begun = False
         self._model_systems: dict[str, Connector] = {}
         self._missing_since: dict[str, float] = {}  # by flow
@@ -82,7 +82,7 @@ class TableKeeper:
             self._take(flow, tables.get(flow.resource))
         # The tables that exist need no model, so they do not wait for one that is down.
         self.has_begun |= any(self._known(flow).copied for flow in self._flows if flow.resource in tables)
-        wanted = [flow for flow in self._flows if flow.table_like and not self._pipeline.paused(flow)]
+        wanted = [flow for flow in self._flows if flow.table_like and not self._store.is_paused(flow.name)]
         likenesses = {flow.name: likeness for flow in wanted if (likeness := self._likeness(flow))}
         present = [each for each in likenesses.values() if each.flow.resource in tables]
         missing = [each for each in likenesses.values() if each.flow.resource not in tables and self._is_due(each.flow)]

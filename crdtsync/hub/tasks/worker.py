@@ -11,13 +11,15 @@ from typing import Any
 
 from crdtsync import errors
 from crdtsync.hub.connector import Connector, Unavailable
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.signals import Backpressure, Progress
 from crdtsync.hub.identity.guard import Guard
+from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.terms import current_term
+from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.records.stored import read_merged
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import KEY_BYTES_MAX, PAUSED, State, merged_prefix
 from crdtsync.hub.tasks.steps import Steps, Task
 
@@ -41,6 +43,16 @@ def explain(error: Exception) -> str:
     return describe(error)
 
 
+def message_for(config: HubConfig, system: str, error: Exception) -> str:
+    """A failure as the log and the status may show it.  An unexpected one may quote a record with personal data."""
+    expected = isinstance(error, Unavailable | errors.CrdtsyncError | ConnectorBug | OSError)
+    if expected or not config.has_personal_data(system):
+        text = explain(error)
+    else:
+        text = f"{describe(error).partition(': ')[0]}. Its message is left out, since it may hold personal data."
+    return config.redact(text).strip()[:1000]
+
+
 def has_record(store: State, entity: str, key: str) -> bool:
     if len(key.encode(errors="replace")) > KEY_BYTES_MAX:
         return False
@@ -51,6 +63,14 @@ def has_record(store: State, entity: str, key: str) -> bool:
 Job = Callable[["Worker"], Steps[None] | None]  # only the jobs of partitions return None; see `Worker.sleep`
 
 
+class WorkerContext:
+    """What the workers of one hub share, and the signals between them."""
+
+    def __init__(self, config: HubConfig, store: State, stats: Stats) -> None:
+        self.config, self.store, self.stats = config, store, stats
+        self.backpressure, self.progress, self.witnesses = Backpressure(), Progress(), Witnesses(store.clock)
+
+
 class Worker(Task):
     """`job` is run again and again.  It returns when it has nothing more to do for now, and soon after `stop`.
 
@@ -59,15 +79,15 @@ class Worker(Task):
 
     def __init__(
         self,
-        pipeline: Pipeline,
+        context: WorkerContext,
         name: str,
         job: Job,
         system: str = "",
         flows: list[Flow] | None = None,
         lane: str = "",
     ) -> None:
-        super().__init__(name, self._run(), pipeline.clock, lane)
-        self.pipeline, self.system, self.flows = pipeline, system, flows or []
+        super().__init__(name, self._run(), context.store.clock, lane)
+        self.context, self.system, self.flows = context, system, flows or []
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, 0.0
         self.details: dict[str, Any] = {}  # what its job adds to its status
         self.is_held: Callable[[], bool] = lambda: False  # its job waits, as for the tables that it needs
@@ -92,7 +112,7 @@ class Worker(Task):
         if self.guard is not None:
             self.guard.require_no_doubt()
         if self._connector is None:
-            self._connector = connect(self.pipeline.config, self.system, self.pipeline.state, self.has_record)
+            self._connector = connect(self.context.config, self.system, self.context.store, self.has_record)
             try:
                 self._admit(self._connector)
             except BaseException:
@@ -114,7 +134,7 @@ class Worker(Task):
         return self.guard is not None and bool(self.guard.doubt)
 
     def _has_record(self, flow: Flow, key: str) -> bool:
-        return has_record(self.pipeline.state, flow.entity, key)
+        return has_record(self.context.store, flow.entity, key)
 
     @property
     def stopping(self) -> bool:
@@ -123,8 +143,8 @@ class Worker(Task):
     @property
     def paused(self) -> bool:
         if len(self.flows) < 2:
-            return any(map(self.pipeline.paused, self.flows))
-        paused = {key.removeprefix(PAUSED) for key in self.pipeline.state.bucket.keys(PAUSED)}
+            return any(self.context.store.is_paused(flow.name) for flow in self.flows)
+        paused = {key.removeprefix(PAUSED) for key in self.context.store.bucket.keys(PAUSED)}
         return bool(paused) and any(flow.name in paused for flow in self.flows)
 
     def stop(self) -> None:
@@ -136,7 +156,7 @@ class Worker(Task):
         self._stopping.wait(seconds)
 
     def yield_to_critical(self) -> Steps[None]:
-        return self.pipeline.backpressure.give_way(self)
+        return self.context.backpressure.give_way(self)
 
     def succeeded(self) -> None:
         if self.failures:
@@ -193,15 +213,7 @@ class Worker(Task):
         self.disconnect()
 
     def message_for(self, error: Exception) -> str:
-        """A failure as the log and the status may show it."""
-        return self.pipeline.config.redact(self._explain(error)).strip()[:1000]
-
-    def _explain(self, error: Exception) -> str:
-        """The message of an unexpected exception may quote a record, so it is left out where that can be personal."""
-        expected = isinstance(error, Unavailable | errors.CrdtsyncError | ConnectorBug | OSError)
-        if expected or self.pipeline.cipher_for(self.system) is None:
-            return explain(error)
-        return f"{describe(error).partition(': ')[0]}. Its message is left out, since it may hold personal data."
+        return message_for(self.context.config, self.system, error)
 
     def failed(self, error: Exception) -> float:
         """Count and log a failure.  Returns how long to wait."""
@@ -211,7 +223,7 @@ class Worker(Task):
         message = self.message_for(error)
         self.failures += 1
         for each in self.flows:
-            self.pipeline.stats.count(each.name, "out" if self.name.startswith("out/") else "in", "failed")
+            self.context.stats.count(each.name, "out" if self.name.startswith("out/") else "in", "failed")
         state, delay = "retrying", backoff(flow, self.failures, self.clock.random)
         if self.failures >= flow.breaker_failures:
             state, delay = ("fallback", flow.every) if flow.fallback else ("open", flow.breaker_pause)

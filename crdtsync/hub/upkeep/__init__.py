@@ -6,7 +6,7 @@ from functools import partial
 
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs.metrics import Recorder
-from crdtsync.hub.tasks.worker import Job, Worker
+from crdtsync.hub.tasks.worker import Job, Worker, WorkerContext
 from crdtsync.hub.upkeep.escalation import Escalator
 from crdtsync.hub.upkeep.pieces import remove_unused
 from crdtsync.hub.upkeep.references import replay_unblocked
@@ -25,13 +25,13 @@ class Upkeep:
         """Called when the hub stops."""
         self._recorder.record()
 
-    def workers(self) -> list[Worker]:
+    def workers(self, context: WorkerContext) -> list[Worker]:
         """Of the node that merges.  Escalation waits for other machines, so it has a lane of its own."""
         pipeline, config = self._pipeline, self._pipeline.config
         jobs: dict[str, Job] = {"retention": Retainer(pipeline).run, "large values": partial(remove_unused, pipeline)}
         if any(field.references for entity in config.entities.values() for field in entity.fields.values()):
-            jobs["references"] = partial(replay_unblocked, pipeline)
-        workers = [Worker(pipeline, name, job, lane="upkeep") for name, job in jobs.items()]
+            jobs["references"] = partial(replay_unblocked, config, pipeline.state, pipeline.lock)
+        workers = [Worker(context, name, job, lane="upkeep") for name, job in jobs.items()]
         if config.hub.escalation:
-            workers.append(Worker(pipeline, "escalation", Escalator(pipeline).run))
+            workers.append(Worker(context, "escalation", Escalator(config, pipeline.state, pipeline.lock).run))
         return workers

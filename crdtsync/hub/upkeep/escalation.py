@@ -14,12 +14,13 @@ from typing import Any
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient
 from crdtsync.hub.connectors.standard_webhooks import sign
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.views import shown_conflict
-from crdtsync.hub.spec import Escalation
+from crdtsync.hub.spec import Escalation, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import DEFAULTS, Worker, backoff
 
@@ -50,18 +51,18 @@ class Level:
 
 
 class Escalator:
-    def __init__(self, pipeline: Pipeline) -> None:
-        self._pipeline, self._rows = pipeline, pipeline.state.rows
-        self._levels = [Level(number, spec) for number, spec in enumerate(pipeline.config.hub.escalation, 1)]
+    def __init__(self, config: HubConfig, store: State, lock: FairLock) -> None:
+        self._config, self._rows, self._clock, self._lock = config, store.rows, store.clock, lock
+        self._levels = [Level(number, spec) for number, spec in enumerate(config.hub.escalation, 1)]
 
     def run(self, worker: Worker) -> Steps[None]:
         with closing(HttpClient(timeout=TIMEOUT)) as client:
             while not worker.stopping:
-                began, now = self._pipeline.clock.processor_time(), self._pipeline.clock.time()
+                began, now = self._clock.processor_time(), self._clock.time()
                 rows = [row for _, row in self._rows.items(state.OPEN_CONFLICTS)]
-                searched = self._pipeline.clock.processor_time() - began
+                searched = self._clock.processor_time() - began
                 for level in self._levels:
-                    if self._pipeline.clock.monotonic() >= level.retry_at:
+                    if self._clock.monotonic() >= level.retry_at:
                         self._serve(worker, client, level, [row for row in rows if level.due(row, now)])
                 worker.error = " ".join(level.error for level in self._levels if level.error)
                 yield max(INTERVAL, REST_FACTOR * searched)
@@ -72,13 +73,13 @@ class Escalator:
             row = self._rows.get(state.OPEN_CONFLICTS + id)
             if worker.stopping or row is None:
                 continue
-            kind = level.due(row, self._pipeline.clock.time())
+            kind = level.due(row, self._clock.time())
             try:
                 self._send(client, level, kind, row)
             except (Unavailable, ValueError) as error:
                 self._failed(level, id, error)
                 return
-            with self._pipeline.lock:
+            with self._lock:
                 if not worker.stopping and (row := self._rows.get(state.OPEN_CONFLICTS + id)):
                     row["notified"] = [*row.get("notified", ()), f"{kind}-{level.number}"]
                     self._rows.put(state.OPEN_CONFLICTS + id, row | {"level": max(row["level"], level.number)})
@@ -86,10 +87,10 @@ class Escalator:
         level.refused.clear()
 
     def _send(self, client: HttpClient, level: Level, kind: str, row: Row) -> None:
-        entity, url = self._pipeline.config.entities.get(row["entity"]), level.spec.url
+        entity, url = self._config.entities.get(row["entity"]), level.spec.url
         personal = entity is not None and row["field"] in entity.fields and entity.fields[row["field"]].pii
         conflict = shown_conflict(row, personal=personal) | {"level": level.number}
-        timestamp = instant(self._pipeline.clock.time())
+        timestamp = instant(self._clock.time())
         body = jsontext.dumps({"type": f"conflict.{kind}", "timestamp": timestamp, "data": conflict})
         id = f"{row['id']}-{kind}-{level.number}"
         headers = sign(level.spec.secret, id, body) if level.spec.secret else {"webhook-id": id}
@@ -101,10 +102,10 @@ class Escalator:
             raise Unavailable(f"It answered HTTP {response.status}.", retry_after=response.retry_after)
 
     def _failed(self, level: Level, id: str, error: Exception) -> None:
-        message = self._pipeline.config.redact(f"Level {level.number} cannot be notified. {error}")
+        message = self._config.redact(f"Level {level.number} cannot be notified. {error}")
         if message != level.error:
             log.warning("Escalation: %s", message)
         level.error, level.failures = message, level.failures + 1
         level.refused[id] += 1
-        pause = backoff(DEFAULTS, level.failures, self._pipeline.clock.random)
-        level.retry_at = self._pipeline.clock.monotonic() + max(pause, getattr(error, "retry_after", 0))
+        pause = backoff(DEFAULTS, level.failures, self._clock.random)
+        level.retry_at = self._clock.monotonic() + max(pause, getattr(error, "retry_after", 0))

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import logging
 
-from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.letters import requeue
 from crdtsync.hub.operations.reading import is_key
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import Worker
 
@@ -18,18 +20,18 @@ INTERVAL = 0.5
 REST_FACTOR = 10  # with very many dead letters, searching them takes at most a tenth of the time
 
 
-def replay_unblocked(pipeline: Pipeline, worker: Worker) -> Steps[None]:
-    store, began = pipeline.state, pipeline.clock.processor_time()
-    read = {flow.system for flow in pipeline.config.flows if flow.inbound}
+def replay_unblocked(config: HubConfig, store: State, lock: FairLock, worker: Worker) -> Steps[None]:
+    began = store.clock.processor_time()
+    read = {flow.system for flow in config.flows if flow.inbound}
     ready = [
         (row["time"], id)
         for id, row in store.rows.items(state.DEAD_LETTERS)
         if row["waits_for"] and queues.is_kept(store, row["payload"]) and row["system"] in read
         if is_key(row["waits_for"].partition(":")[2]) and row["waits_for"] in store.bucket
     ]
-    searched = pipeline.clock.processor_time() - began
+    searched = store.clock.processor_time() - began
     for _, id in sorted(ready):
-        with pipeline.lock:
+        with lock:
             if worker.stopping:
                 return
             if row := store.rows.get(state.DEAD_LETTERS + id):

@@ -10,7 +10,9 @@ from typing import Any
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.logs import cursors, metrics, undo_log
+from crdtsync.hub.logs.event_log import EventLog
 from crdtsync.hub.operations.reading import chunks, record_keys
+from crdtsync.hub.outbound.backlog import entities_with_row_readers
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.feeds import refresh_seconds
@@ -53,7 +55,7 @@ class Retainer:
         yield min(self._due.values()) - self._pipeline.clock.monotonic()
 
     def _events(self, worker: Worker) -> None:
-        self._pipeline.event_log.trim(self._keep.events, self._keep.events_max)
+        EventLog(self._store, self._keep.event_ids).trim(self._keep.events, self._keep.events_max)
 
     def _changes(self, worker: Worker) -> None:
         change_log = self._pipeline.change_log
@@ -68,7 +70,10 @@ class Retainer:
 
     def _segments(self) -> None:
         """A segment's end tells a flow that it has missed pages.  So it stays for every flow that may need that."""
-        change_log, without_cursor = self._pipeline.change_log, self._pipeline.entities_with_row_readers()
+        change_log, without_cursor = (
+            self._pipeline.change_log,
+            entities_with_row_readers(self._store, self._pipeline.routes),
+        )
         readers = cursors.load_all(self._store).values()
         for entity, segment, end in change_log.segments():
             unread = any(cursor.entity == entity and cursor.unread(segment, end) for cursor in readers)

@@ -143,7 +143,7 @@ class SourcePass(Pass):
     def _take(self, missed: list[Mismatch]) -> None:
         """Merge the rows as edits, unless a restore has reverted them."""
         self._timing.go_on()
-        with self._job.pipeline.slow_reads.reading(self._flow.system):
+        with self._job.source.slow_reads.reading():
             states = {each.key: _state_of(each) for each in missed}  # one that has had another since is left alone
             missed = self._compare_again(missed)
             self._merge([each for each in missed if _state_of(each) == states[each.key] or _has_unheard_field(each)])

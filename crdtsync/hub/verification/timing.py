@@ -47,7 +47,7 @@ class Timing:
         """Whether the hub has read all that the system reported before a time."""
         if not self._flow.inbound:
             return True
-        _, oldest = backlog(self._worker.pipeline.state, queues.inbox(self._flow.system))
+        _, oldest = backlog(self._worker.context.store, queues.inbox(self._flow.system))
         return self._source.has_read_until(moment) and self._polled_at >= moment and (oldest or math.inf) > moment
 
     def catch_up(self, moment: float) -> Steps[None]:

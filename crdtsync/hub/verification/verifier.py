@@ -21,7 +21,7 @@ from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.steps import Steps
-from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.hub.verification.budget import Budget, Pace
 from crdtsync.hub.verification.passes import Abandoned, Job
 from crdtsync.hub.verification.schedule import Purpose, Schedule
@@ -42,7 +42,13 @@ REST_FACTOR = 50  # times as long as the search for the next flow has taken
 
 class Verifier:
     def __init__(
-        self, pipeline: Pipeline, system: str, source: Source, deliveries: Mapping[str, Delivery], budget: Budget
+        self,
+        pipeline: Pipeline,
+        context: WorkerContext,
+        system: str,
+        source: Source,
+        deliveries: Mapping[str, Delivery],
+        budget: Budget,
     ) -> None:
         self._pipeline, self._store, self._source, self._budget = pipeline, pipeline.state, source, budget
         self._clock = pipeline.clock
@@ -58,7 +64,7 @@ class Verifier:
                 self._forget(route.flow.name)
         self._epochs_due = 0.0
         self.has_flows = bool(self._schedules)
-        self.worker = Worker(pipeline, f"verify/{system}", self._run, system)
+        self.worker = Worker(context, f"verify/{system}", self._run, system)
 
     def _forget(self, flow: str) -> None:
         """The flow is not verified, but may have been."""
@@ -142,7 +148,9 @@ class Verifier:
             return False
         if delivery is None or schedule.side.writer is None:
             return True
-        if why_writes_wait(self._pipeline, schedule.side.writer.flow, to_repair=not flow.inbound):
+        if why_writes_wait(
+            self._pipeline, self.worker.context.witnesses, schedule.side.writer.flow, to_repair=not flow.inbound
+        ):
             return flow.inbound  # the writes wait for the passes over the sources
         if flow.inbound and self._source.gaps.holds_writes(schedule.side.route):
             return True  # the deliveries wait for this pass
@@ -150,7 +158,7 @@ class Verifier:
         return has_first_copy and not queues.depth(self._store, queues.outbox(schedule.side.writer.flow.name))
 
     def _is_running(self, schedule: Schedule) -> bool:
-        if any(self._pipeline.paused(route.flow) for route in schedule.side.routes):
+        if any(self._store.is_paused(route.flow.name) for route in schedule.side.routes):
             return False
         return not schedule.flow.inbound or self._source.is_following(schedule.flow)
 

@@ -151,7 +151,7 @@ def test_shrinking_keeps_only_what_the_failure_needs(tmp_path):
 
 def test_a_job_that_yields_under_the_lock_fails_the_run(monkeypatch):
     def job(source, worker):
-        with worker.pipeline.lock:
+        with source._pipeline.lock:
             yield 1
 
     monkeypatch.setattr(Source, "_backfill", job)

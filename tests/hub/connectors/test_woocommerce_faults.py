@@ -291,7 +291,7 @@ def test_a_product_that_is_created_again_during_its_deletion_has_no_old_stock(wo
     def create_again_first(delivery, items):
         if items[0].write.deleted:
             world.erp.run("INSERT INTO products (id, title, price) VALUES ('TEA', 'Back again', '11')")
-            until(lambda: delivery.worker.pipeline.state.node.get("item:TEA"))
+            until(lambda: delivery.worker.context.store.node.get("item:TEA"))
         return send(delivery, items)
 
     shop.add_product("TEA", "Tea", "10", 50)

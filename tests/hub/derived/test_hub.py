@@ -161,7 +161,7 @@ def test_a_query_that_takes_long_degrades_the_status_and_can_be_stopped(hub, sys
     running = ready(
         hub(hub_file({"slow": (["id"], f"select p._key as id, count(*) as n from product p, {lists} group by 1")}))
     )
-    until(lambda: running.pipeline.progress.derived.has_reached("slow", 1))
+    until(lambda: running.context.progress.derived.has_reached("slow", 1))
     systems["erp"].put("A", "product", numbers=list(range(1000)))
     until(lambda: "slow has been behind its sources" in said(running))
     running.stop()

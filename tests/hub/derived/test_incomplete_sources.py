@@ -114,7 +114,7 @@ def test_records_that_services_wrote_before_the_start_are_merged_first(hub, monk
         {f"stock:{n}": {"sku": "plenty" if n > 90 else "low", "quantity": n // 90} for n in range(100)}
     )
     running = hub(SOURCES + entity("reorder", '"id"', REORDER))
-    until(lambda: "stock" not in running.pipeline.progress.unfollowed and "reorder:low" in running.node)
+    until(lambda: "stock" not in running.context.progress.unfollowed and "reorder:low" in running.node)
     assert derived_changes(running) == [("create", "low")]
 
 

@@ -105,7 +105,7 @@ def test_a_row_that_cannot_be_a_record_is_drift(hub, systems):
     for key in "AB":
         systems["erp"].put(key, "product", code="same")
     running = ready(hub(hub_file({"names": (["id"], "select code as id from product")}, ["product"])))
-    until(lambda: running.pipeline.progress.derived.has_reached("names", 1))
+    until(lambda: running.context.progress.derived.has_reached("names", 1))
     (row,) = verify(running.pipeline.state, "names", wait=20)
     assert row["state"] == "drift" and "Several rows have the key 'same'" in row["detail"]
     assert [reconcile(running, fix=True)[count] for count in ("invalid", "queued")] == [1, 0]

@@ -130,7 +130,7 @@ def test_a_partition_that_is_slow_with_its_page_deletes_nothing(crdtsync_cluster
 def test_a_hold_that_nobody_ends_lets_the_stream_go_on(erp, hub, monkeypatch):
     running = computed(hub, file())
     monkeypatch.setattr(holds, "HOLD_SECONDS", 0.5)
-    hold = holds.Hold(running.pipeline, "erp")
+    hold = holds.Hold(running.pipeline.state, running.pipeline.layouts, "erp")
     assert hold.begin() is not None
     erp.put("1", quantity=2)
     until(lambda: units(running)["1"] == 2)

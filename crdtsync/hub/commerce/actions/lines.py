@@ -10,21 +10,22 @@ from crdtsync.hub.commerce.actions.line_index import LineIndex
 from crdtsync.hub.commerce.orders.shop_ids import shop_id
 from crdtsync.hub.config.ids import path_of
 from crdtsync.hub.core.pages import Invalid, chunks
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.quarantine import letter_prefix
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.logs import queues
+from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 
 class Lines:
-    def __init__(self, pipeline: Pipeline, flow: Flow) -> None:
-        config = pipeline.config
-        self._store, self._flow, self._index = pipeline.state, flow, LineIndex(config, flow)
-        self._prefix, self._fields = state.merged_prefix(flow.lines), pipeline.mergers[flow.lines].fields
+    def __init__(self, config: HubConfig, store: State, flow: Flow, fields: Fields) -> None:
+        """`fields` are those of the lines."""
+        self._store, self._flow, self._index = store, flow, LineIndex(config, flow)
+        self._prefix, self._fields = state.merged_prefix(flow.lines), fields
         name, sources = shops.line_reference(config, flow), shops.sources_of(config, flow)
         paths = [(source, path_of(config, source, name)) for source in sources if source.entity == flow.lines]
         self._sources = [(source, expressions.getter(path)) for source, path in paths if path]

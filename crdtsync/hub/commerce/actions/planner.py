@@ -49,11 +49,11 @@ MISSED = f"This record matched the flow's `where` only for a while, during which
 class ActionPlanner(OneWay):
     def __init__(self, pipeline: Pipeline, route: Route) -> None:
         super().__init__(pipeline, route)
-        flow = route.flow
+        config, store, flow = pipeline.config, pipeline.state, route.flow
         self._remembers, self._unnoted = True, None
-        self.start = start_of(pipeline.state, flow)
-        self.lines = Lines(pipeline, flow) if flow.lines else None
-        self._shops = {name for name in pipeline.config.systems if is_shop(pipeline.config, name)}
+        self.start = start_of(store, flow)
+        self.lines = Lines(config, store, flow, pipeline.mergers[flow.lines].fields) if flow.lines else None
+        self._shops = {name for name in config.systems if is_shop(config, name)}
         # The fields that `where` reads.  None: it may read any.
         is_function = expressions.FUNCTION.fullmatch(flow.where)
         self._conditions = None if is_function else expressions.roots(flow.where) if flow.where else set()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import closing
 
 from msgspec import Struct
@@ -10,8 +11,7 @@ from msgspec.structs import replace
 from crdtsync.hub.commerce.shops import is_action, sources_of
 from crdtsync.hub.config.checks import new_connector
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -42,12 +42,11 @@ def _is_before(edited: float, moment: float) -> bool:
     return edited < (moment // 1 if edited % 1 == 0 else moment)
 
 
-def note_starts(pipeline: Pipeline) -> None:
+def note_starts(config: HubConfig, store: State, routes: Mapping[str, Route]) -> None:
     """Call it before any system is read.  A flow starts again after its removal, and when it ends a dry run.
 
     One that has only got another name goes on, or its backlog would pass for old.
     """
-    config, store = pipeline.config, pipeline.state
     flows = {flow.name: flow for flow in config.flows if is_action(config, flow)}
     stored = {name: Start(*row) for name, row in store.rows.items(state.ACTIONS)}
     removed = {
@@ -57,7 +56,7 @@ def note_starts(pipeline: Pipeline) -> None:
     last_run = max((min(beat["time"], now) for _, beat in store.rows.items(state.HEARTBEATS)), default=now)
     for name, flow in flows.items():
         if name not in stored or stored[name].dry_run != flow.dry_run:
-            former = removed.pop(pipeline.routes[name].fingerprint, None)
+            former = removed.pop(routes[name].fingerprint, None)
             store.rows.put(state.ACTIONS + name, former or Start(now, flow.dry_run, last_run))
     store.rows.delete_all([state.ACTIONS + name for name in stored if name not in flows])
 
@@ -67,19 +66,18 @@ def start_of(store: State, flow: Flow) -> Start:
     return Start(store.clock.time(), flow.dry_run, store.clock.time()) if row is None else Start(*row)
 
 
-def scanned_sources(pipeline: Pipeline, flow: Flow) -> list[Route]:
+def scanned_sources(config: HubConfig, routes: Mapping[str, Route], flow: Flow) -> list[Route]:
     """The flows whose backfills find the old records of a flow of actions."""
     found = []
-    for source in sources_of(pipeline.config, flow):
-        with closing(new_connector(pipeline.config, source.system)) as connector:
+    for source in sources_of(config, flow):
+        with closing(new_connector(config, source.system)) as connector:
             if source.backfill and connector.can("scan"):
-                found.append(pipeline.routes[source.name])
+                found.append(routes[source.name])
     return found
 
 
-def sources_about(pipeline: Pipeline, flow: Flow) -> list[Route]:
+def sources_about(config: HubConfig, routes: Mapping[str, Route], flow: Flow) -> list[Route]:
     """The `scanned_sources` in a flow's own system, of the actions that refer to its records."""
-    config = pipeline.config
     actions = [each for each in config.flows if is_action(config, each) and flow.entity in each.foreign_keys.values()]
-    sources = (source for action in actions for source in scanned_sources(pipeline, action))
+    sources = (source for action in actions for source in scanned_sources(config, routes, action))
     return [source for source in sources if source.flow.system == flow.system]

@@ -8,15 +8,15 @@ from collections.abc import Sequence
 from crdtsync.hub.commerce.orders.readers import header_of, readers_of
 from crdtsync.hub.commerce.orders.states import decode_document, document_row
 from crdtsync.hub.commerce.shops import customer_entities
-from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.store.state import State
 
 
 class WholeDocuments:
     """Its keys and results are entities."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
-        config, self._rows = pipeline.config, pipeline.state.rows
+    def __init__(self, config: HubConfig, store: State) -> None:
+        self._rows = store.rows
         self._headers: dict[str, list[Flow]] = defaultdict(list)
         self._parts: dict[str, set[str]] = defaultdict(set)
         for flow in config.flows:

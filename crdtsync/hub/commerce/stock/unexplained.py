@@ -19,7 +19,7 @@ from crdtsync.hub.identity.restores import is_before_recovery
 from crdtsync.hub.inbound.source import Source
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.logs import heartbeats
-from crdtsync.hub.logs.event_log import Entry
+from crdtsync.hub.logs.event_log import Entry, EventLog
 from crdtsync.hub.mapping.offers import allocate
 from crdtsync.hub.merge import level_conflicts
 from crdtsync.hub.merge.policies import RESOLUTION
@@ -121,7 +121,7 @@ class Judge:
 
     def _judge_account(self, work: Work, record: Record, name: str, account: Account, until: float) -> None:
         offer = self._route.offers[name]
-        lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers), self._pipeline.clock.time())
+        lasting = account.take_lasting(until, counted_at(work, record, offer.ledgers), work.clock.time())
         if lasting is None or offer.level_in(record.merged.values) is None:
             return
         question = self._question(account, lasting)
@@ -142,7 +142,7 @@ class Judge:
         if kept or not account.conflict:
             amount = kept or lasting.amount
             account.verdict = Verdict(
-                outcome if kept else "correct", amount, lasting.seen, lasting.at, self._pipeline.clock.time()
+                outcome if kept else "correct", amount, lasting.seen, lasting.at, work.clock.time()
             )
 
     def _question(self, account: Account, lasting: Lasting) -> str:
@@ -170,7 +170,7 @@ class Judge:
             taken = allocate(-amount, {each: level_of(work, record, each) for each in ledgers})
             amounts = {each: -units for each, units in taken.items()}
         record.cause.system = system
-        record.cause.time = self._pipeline.clock.time()
+        record.cause.time = work.clock.time()
         record.cause.correlation = row["correlation"]
         record.touch(())
         at = max(at, counted_at(work, record, ledgers) + AFTER_COUNT)
@@ -200,7 +200,7 @@ class Judge:
             self._open_conflict(work, record, name, account)
             return
         has_lapsed, amount = self._levels.has_lapsed(work, record, name, account), account.end_dispute()
-        verdict.outcome, verdict.time = "correct", self._pipeline.clock.time()
+        verdict.outcome, verdict.time = "correct", work.clock.time()
         if row["winner"] == self._flow.system and not has_lapsed:
             verdict.outcome = "adjust"
             self._adjust(work, record, name, amount, verdict.at, RESOLUTION, row)
@@ -240,9 +240,7 @@ class Judge:
             payload = codec.pack({"field": row["field"], "found": theirs, "expected": ours})
             kind = f"stock.{COUNTED_AS[outcome]}"
             entries.append(Entry("", kind, row["time"], "applied", "", row["correlation"], [record], payload))
-        pipeline.event_log.append(
-            self._flow.system, self._pipeline.clock.time(), [codec.pack(each) for each in entries], []
-        )
+        EventLog(pipeline.state).append(self._flow.system, pipeline.clock.time(), list(map(codec.pack, entries)), [])
 
 
 def _hint(lasting: Lasting) -> str:

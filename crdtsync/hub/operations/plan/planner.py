@@ -27,7 +27,7 @@ from crdtsync.hub.operations.sides import Target, sides_of
 from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
-from crdtsync.hub.tasks.worker import Worker
+from crdtsync.hub.tasks.worker import message_for
 
 
 def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done, total: None) -> Row:
@@ -45,8 +45,8 @@ def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done,
         pipeline = Pipeline(copy.node, dataclasses.replace(config, file=config))  # one hub for all partitions
         reconfiguration.check(pipeline)
         store_origins(config, copy)
-        note_addresses(pipeline)
-        with closing(Systems(pipeline)) as systems:
+        note_addresses(pipeline.state, pipeline.routes)
+        with closing(Systems(pipeline.config, pipeline.state, pipeline.routes)) as systems:
             outcome = Planner(pipeline, previous, systems, progress).run()
     return {"file": str(config.path), "first_start": not previous.has_run, **outcome.as_row()}
 
@@ -89,7 +89,7 @@ class Planner:
         except Exception as error:
             self._left_out.add(name)
             self._systems.disconnect(system)
-            message = Worker(self._pipeline, "plan", lambda _: None, system).message_for(error)
+            message = message_for(self._config, system, error)
             errors = self._outcome.systems[system].errors
             errors.append(message if name == system else f"{name}: {message}")
 
@@ -112,7 +112,7 @@ class Planner:
         flow, note = route.flow, self._outcome.note
         if flow.dry_run:
             note(flow.system, f"{flow.name} is a dry run, so it changes nothing.")
-        elif self._pipeline.paused(flow):
+        elif self._store.is_paused(flow.name):
             note(flow.system, f"{flow.name} is paused. What it leads to happens once it is resumed.")
         if flow.outbound and route.mapper.fields.ledgers:
             note(flow.system, f"Changes of the stock levels of {flow.entity} are not in the plan.")

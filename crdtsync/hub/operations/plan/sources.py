@@ -55,7 +55,7 @@ class SourceReading:
         was_read = before is not None and before.inbound
         if addresses.awaits_preview(self._store, flow):
             self._preview()
-        if not Backfills(self._pipeline, self._intake, can_scan=True).is_complete(route):
+        if not Backfills(self._store, self._pipeline.lock, self._intake, can_scan=True).is_complete(route):
             self._backfill()
         if was_read:
             self._catch_up()

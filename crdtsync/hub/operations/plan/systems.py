@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
 
 from crdtsync.hub.config.checks import connector_with_state
 from crdtsync.hub.config.ids import holds_rows, id_columns
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event, Page, Write
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.operations.plan.local_ids import PlannedTables
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 from crdtsync.hub.tables.differences import Differences
 from crdtsync.hub.tables.keeper import Known
 from crdtsync.hub.tables.likeness import Likeness
@@ -73,14 +74,14 @@ class ReadOnly(Connector):
 class Systems:
     """One connector for each, which connects on first use."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
-        self._pipeline, self._config = pipeline, pipeline.config
+    def __init__(self, config: HubConfig, store: State, routes: Mapping[str, Route]) -> None:
+        self._config, self._store, self._routes = config, store, routes
         self._connectors: dict[str, ReadOnly] = {}
-        self._new_tables: dict[str, set[str]] = {name: set() for name in pipeline.config.systems}
+        self._new_tables: dict[str, set[str]] = {name: set() for name in config.systems}
 
     def __getitem__(self, name: str) -> ReadOnly:
         if name not in self._connectors:
-            config, store = self._config, self._pipeline.state
+            config, store = self._config, self._store
             inner, columns = connector_with_state(config, name, store), id_columns(config, name)
             tables = PlannedTables(config, store, inner, self._tables_of) if columns else None
             translated = {flow.name for flow in inner.flows if flow.resource in columns and holds_rows(config, flow)}
@@ -109,7 +110,7 @@ class Systems:
             if not (flow.table_like or flow.all_columns):
                 continue
             table, likeness = connector.inner.catalogue().table(flow.resource), self._likeness(flow)
-            stored = self._pipeline.state.rows.get(state.TABLES + state.digest(flow.name, flow.resource), {})
+            stored = self._store.rows.get(state.TABLES + state.digest(flow.name, flow.resource), {})
             known = msgspec.convert(stored, Known)
             columns, added = [column.name for column in table.columns] if table else [], []
             if table is None and flow.table_like:
@@ -120,7 +121,7 @@ class Systems:
             if added:
                 yield {"table": flow.resource, "action": "change" if table else "create", "columns": added}
             if (columns or added) and not (flow.map or sql.transforms_out(flow)):
-                self._pipeline.routes[flow.name].mapper.table_columns = frozenset(columns + added)
+                self._routes[flow.name].mapper.table_columns = frozenset(columns + added)
 
     def _likeness(self, flow: Flow) -> Likeness | None:
         """None without a model.  If that is missing, the flow that reads it says so."""

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result
+from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.core.pages import Item, Plan
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import queues
-from crdtsync.hub.logs.change_log import ends_prefix
+from crdtsync.hub.logs.change_log import ChangeLog, ends_prefix
 from crdtsync.hub.logs.change_starts import ERASURES
 from crdtsync.hub.logs.cursors import Cursor, PageMissing, Position
 from crdtsync.hub.outbound.changes.items import ChangeItems
@@ -54,10 +54,10 @@ class DueChanges:
 
     cursor: Cursor | None = None  # it takes no windows
 
-    def __init__(self, pipeline: Pipeline, route: Route, worker: Worker) -> None:
-        self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
+    def __init__(self, route: Route, worker: Worker, log: ChangeLog, lock: FairLock) -> None:
+        self._store, self._log, self._lock, self._route, self._flow = worker.context.store, log, lock, route, route.flow
         self._worker, self._items = worker, ChangeItems(route.mapper)
-        self.failures, self.measures_from = Failures(pipeline, route), 0.0
+        self.failures, self.measures_from = Failures(worker.context.config, self._store, route), 0.0
         self._opened: tuple[queues.Reader, Changes] | None = None
         self._reader: ChangeReader | None = None
         self._entries: deque[Entry] = deque()  # that were read, and are not in a batch yet
@@ -68,7 +68,7 @@ class DueChanges:
 
     def open(self, news: Signal) -> None:
         if self._reader is None:
-            self._progress = Progress(self._pipeline, self._route)
+            self._progress = Progress(self._store, self._log, self._route)
             self.measures_from = self._progress.start.noted
             self._start_from_cursor()
         queue = queues.Reader(self._store, queues.outbox(self._flow.name), news)
@@ -84,7 +84,7 @@ class DueChanges:
     def _start_from_cursor(self) -> None:
         self._last_erasure = self._store.rows.get(ERASURES + self._flow.entity)
         self._progress.forget_removed_segments()
-        self._reader, self._batch = ChangeReader(self._store, self._pipeline.change_log, self._progress.cursor), None
+        self._reader, self._batch = ChangeReader(self._store, self._log, self._progress.cursor), None
         self._entries.clear()
 
     def _go_on(self) -> None:
@@ -159,7 +159,7 @@ class DueChanges:
         if (batch := self._batch) is None:
             return
         if batch.refusals:
-            with self._pipeline.lock:  # or a letter could bring back the values of a record that has just been erased
+            with self._lock:  # or a letter could bring back the values of a record that has just been erased
                 self._go_on()
                 self._progress.add_letters(batch.refusals)
         self._progress.advance(batch.positions)

@@ -15,12 +15,13 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import change_starts, cursors, dead_letters
+from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.change_starts import Start
 from crdtsync.hub.logs.cursors import Cursor, Position
 from crdtsync.hub.outbound.changes.reader import Step
 from crdtsync.hub.store import codec, state
+from crdtsync.hub.store.state import State
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -35,11 +36,11 @@ class Refusal(NamedTuple):
 
 
 class Progress:
-    def __init__(self, pipeline: Pipeline, route: Route) -> None:
+    def __init__(self, store: State, change_log: ChangeLog, route: Route) -> None:
         """Places the cursor of a flow that is new, or has a new `since`."""
-        self._store, self._log, self._flow = pipeline.state, pipeline.change_log, route.flow
+        self._store, self._log, self._flow = store, change_log, route.flow
         # The start is stored already, unless a hub with another version of the file has removed it.
-        self.start = change_starts.note(self._store, self._flow, route.fingerprint, pipeline.clock.time())
+        self.start = change_starts.note(self._store, self._flow, route.fingerprint, store.clock.time())
         cursor = cursors.load(self._store, self._flow.name, route.fingerprint) if self.start.has_cursor else None
         self.cursor = cursor or Cursor(self._flow.entity, route.fingerprint, {}, 0)
         if cursor is None:

@@ -98,7 +98,10 @@ class Finder:
         window = Window(self._pipeline.change_log, cursors, self._ends, self._open_spans, changes_max)
         for delivery, due in dues.items():
             share = due.share = window.shares[delivery.flow.name]
-            due.keys, due.is_all, due.rewinder = list(share.versions), not share.unread, Rewinder(self._pipeline, share)
+            due.keys, due.is_all = list(share.versions), not share.unread
+            due.rewinder = Rewinder(
+                self._pipeline.state, self._pipeline.change_log, share, is_local=self._pipeline.merging
+            )
             if delivery.flow.creates and delivery.flow.deletes:  # a flow that deletes nothing leaves old rows
                 due.created = share.created
         return window

@@ -11,10 +11,14 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.batches import Attempts, Batch, Batches, Dues, Piece
 from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.outbound.ordered.cascades import Cascades
 from crdtsync.hub.outbound.ordered.finder import Finder, pieces_of
-from crdtsync.hub.outbound.ordered.retries import Retries, forget_letters
+from crdtsync.hub.outbound.ordered.retries import Retries
 from crdtsync.hub.outbound.ordered.tables import Tables, first_copy_awaited_by
 from crdtsync.hub.outbound.ordered.transaction import Compounds, Transaction
+from crdtsync.hub.records.places import Places
+from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.worker import Worker
 
@@ -27,8 +31,8 @@ DOUBTED_SECONDS = 2.0  # the same for a write that is refused
 class Grouping(Batches):
     def __init__(self, pipeline: Pipeline, worker: Worker, system: Sequence[Delivery], compounds: Compounds) -> None:
         """`worker` runs the loop, and `system` has all flows into the database."""
-        super().__init__(pipeline)
-        self.lock = pipeline.lock
+        super().__init__(pipeline.state.rows)
+        self._pipeline, self.lock = pipeline, pipeline.lock
         self._clock, self._worker, self._system, self._compounds = pipeline.clock, worker, system, compounds
         self.finder, self._retries = Finder(pipeline), Retries(pipeline.clock)
         self._tables: Tables | None = None
@@ -138,10 +142,11 @@ class Grouping(Batches):
                 part.due.rewinder.load(piece.keys[flow])
 
     def pieces(self, dues: Dues) -> Iterator[Piece]:
-        return iter(pieces_of(self._pipeline.state.rows, dues))
+        return iter(pieces_of(self._rows, dues))
 
     def batch(self, dues: Dues, attempts: Attempts) -> Transaction:
-        return Transaction(self._pipeline, dues, attempts, self._read_tables(), self._system, self._compounds)
+        cascades = Cascades(self._pipeline, tables := self._read_tables(), self._system)
+        return Transaction(dues, attempts, tables, cascades, self._compounds, self._clock)
 
     def note_written(self, batch: Batch) -> None:
         statuses = {result.status for part in batch.parts.values() for result in part.results.values()}
@@ -172,7 +177,20 @@ class Grouping(Batches):
         assert piece.batch is not None
         for each, keys in waiting.items():
             results = piece.batch.parts[each.flow.name].results
-            forget_letters(self._pipeline, each, [key for key in keys if key not in results])
+            self._forget_letters(each, [key for key in keys if key not in results])
             has_cured |= any(results[key].status == "ok" for key in keys if key in results)
         self._retries.tried(self._clock.monotonic() - began, has_cured=has_cured)
         dues[next(iter(waiting))].has_more |= self._retries.is_busy
+
+    def _forget_letters(self, delivery: Delivery, keys: list[str]) -> None:
+        """Remove the dead letters of records that need no write any more.
+
+        One that awaits a rename keeps its letter.  So does a two-way record that another node may have yet to merge.
+        """
+        if delivery.route.two_way and not self._pipeline.merging:
+            rows = self._rows.packed(state.merged_prefix(delivery.flow.entity), keys)
+            keys = [key for key, row in zip(keys, rows, strict=True) if not read_published(row).exists]
+        work = Work(self._pipeline.state)
+        for key in Places(work, delivery.route).writable(keys)[0]:
+            delivery.failures.remove(work, key)
+        self._pipeline.committer.commit(work)

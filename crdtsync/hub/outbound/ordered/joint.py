@@ -12,13 +12,12 @@ from contextlib import ExitStack, suppress
 
 from crdtsync import errors
 from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.writer import ITEM_ERRORS
 from crdtsync.hub.partitions.dispatcher import PATIENCE_SECONDS
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.seat import Outcome, Participant, Request
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.tasks.worker import WAKE, Worker
+from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.support.threads import ThreadPool
 
 ANOTHER_FAILED = "A partition could not do its part of the transaction."
@@ -27,47 +26,45 @@ ANOTHER_FAILED = "A partition could not do its part of the transaction."
 class JointWriter:
     """The database's failures are the partitions' to report and to back off from, as if they had written."""
 
-    def __init__(self, pipeline: Pipeline, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
-        file = pipeline.config.file
+    def __init__(self, context: WorkerContext, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
+        file = context.config.file
         assert file is not None
-        self._pipeline, self._exchange, self._system = pipeline, exchange, system
+        self._store, self._clock, self._exchange, self._system = context.store, context.store.clock, exchange, system
         self._flows = {flow.name: flow for flow in flows}
         self._partitions = {flow.name: file.entities[flow.entity].partitions for flow in flows}
         entities = {flow.entity for flow in flows}
         self._sources = {flow.system for flow in file.flows if flow.inbound and flow.entity in entities}
         self._seats: dict[int, Participant] = {}  # as far as they have been found
-        self.worker = Worker(pipeline, f"writer/{system}/partitions", self._run, system)
+        self.worker = Worker(context, f"writer/{system}/partitions", self._run, system)
 
     def _run(self, worker: Worker) -> None:
         with ThreadPool(max(self._partitions.values()), f"hub round/{self._system}") as pool:
-            deadline = self._pipeline.clock.monotonic() + PATIENCE_SECONDS
+            deadline = self._clock.monotonic() + PATIENCE_SECONDS
             while not worker.stopping:
                 try:
                     has_written = self._take_round(pool)
                 except Unavailable as error:
                     self._seats.clear()
-                    if (
-                        self._pipeline.clock.monotonic() > deadline
-                    ):  # it does not back off, since that would delay a failover
+                    if self._clock.monotonic() > deadline:  # it does not back off, since that would delay a failover
                         worker.failed(Unavailable(f"A partition does not take part in transactions. {error}"))
-                        deadline = self._pipeline.clock.monotonic() + PATIENCE_SECONDS
+                        deadline = self._clock.monotonic() + PATIENCE_SECONDS
                     worker.sleep(WAKE / 2)
                     continue
                 worker.succeeded()
-                deadline = self._pipeline.clock.monotonic() + PATIENCE_SECONDS
+                deadline = self._clock.monotonic() + PATIENCE_SECONDS
                 if not has_written:
                     self._exchange.cuts.wait_for_events(self._system, WAKE)
 
     def _take_round(self, pool: ThreadPool) -> bool:
         """Returns whether anything was written.  Raises Unavailable if a partition cannot take part."""
-        wanted = [name for name, flow in self._flows.items() if not self._pipeline.paused(flow)]
+        wanted = [name for name in self._flows if not self._store.is_paused(name)]
         numbers = range(max((self._partitions[name] for name in wanted), default=0))
         readiness = list(pool.map(self._readiness, numbers))
         flows = [name for name in wanted if all(each.get(name, True) for each in readiness)]
         if not flows:
             self.worker.sleep(WAKE / 4)
             return False
-        seats, round_id = [self._seats[number] for number in numbers], self._pipeline.clock.unique_id()
+        seats, round_id = [self._seats[number] for number in numbers], self._clock.unique_id()
         outcome = Outcome("failed", ANOTHER_FAILED)
         with self._exchange.cuts.round(self._system, self._sources, self.worker) as release_streams:
             try:

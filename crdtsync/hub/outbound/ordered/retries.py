@@ -9,12 +9,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.delivery import Delivery
-from crdtsync.hub.records.places import Places
-from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.records.work import Work
-from crdtsync.hub.store import state
 from crdtsync.support.clock import Clock
 
 KEYS_MIN = 50  # of each flow in a batch
@@ -66,17 +61,3 @@ class Retries:
     @property
     def is_busy(self) -> bool:
         return bool(self._sweeps) and self._clock.monotonic() >= self._rested_at
-
-
-def forget_letters(pipeline: Pipeline, delivery: Delivery, keys: list[str]) -> None:
-    """Remove the dead letters of records that need no write any more.
-
-    One that awaits a rename keeps its letter.  So does a two-way record that another node may have yet to merge.
-    """
-    if delivery.route.two_way and not pipeline.merging:
-        rows = pipeline.state.rows.packed(state.merged_prefix(delivery.flow.entity), keys)
-        keys = [key for key, row in zip(keys, rows, strict=True) if not read_published(row).exists]
-    work = Work(pipeline.state)
-    for key in Places(work, delivery.route).writable(keys)[0]:
-        delivery.failures.remove(work, key)
-    pipeline.committer.commit(work)

@@ -10,14 +10,14 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import is_before_recovery
 from crdtsync.hub.links.edit import UNKNOWN
-from crdtsync.hub.logs.change_log import Change, ChangedRecord
+from crdtsync.hub.logs.change_log import Change, ChangedRecord, ChangeLog
 from crdtsync.hub.outbound.ordered.window import Share, surviving_pages
 from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged
 from crdtsync.hub.records.stored import read_merged, read_published, read_version
 from crdtsync.hub.store import compiled, state
+from crdtsync.hub.store.state import State
 
 Rows = list[bytes | None]
 
@@ -46,10 +46,10 @@ class _Earlier:
 class Rewinder:
     """For one flow and one window."""
 
-    def __init__(self, pipeline: Pipeline, share: Share) -> None:
-        self._rows, self._log, self._share = pipeline.state.rows, pipeline.change_log, share
+    def __init__(self, store: State, log: ChangeLog, share: Share, *, is_local: bool) -> None:
+        self._rows, self._log, self._share = store.rows, log, share
         self._prefix = state.merged_prefix(share.cursor.entity)
-        self._is_local = pipeline.merging  # no other node changes records
+        self._is_local = is_local  # no other node changes records
         self._loaded: tuple[Sequence[str], Rows] | None = None
 
     def load(self, keys: Sequence[str]) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.batches import Batch, Dues
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.loop import DeliveryLoop
@@ -16,16 +15,14 @@ from crdtsync.hub.tasks.worker import WAKE, Worker
 
 
 class RoundLoop(DeliveryLoop):
-    def __init__(
-        self, pipeline: Pipeline, worker: Worker, flows: Sequence[Delivery], grouping: Grouping, exchange: Exchange
-    ) -> None:
-        super().__init__(pipeline, worker, flows, grouping)
+    def __init__(self, worker: Worker, flows: Sequence[Delivery], grouping: Grouping, exchange: Exchange) -> None:
+        super().__init__(worker, flows, grouping)
         grouping.finder.takes_all = True
         self._exchange, self._seat = exchange, Seat(lambda: worker.stopping)
         self._round: Round | None = None
 
     def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
-        partition, self._seat = self._pipeline.config.partition, Seat(lambda: self._worker.stopping)
+        partition, self._seat = self._context.config.partition, Seat(lambda: self._worker.stopping)
         assert partition is not None
         with self._exchange.serving(partition, self._worker.system, self._seat):
             yield from super().run(candidates)

@@ -16,13 +16,13 @@ from typing import Protocol
 
 from crdtsync.hub.connector import Connector, TransactionRefused, Unavailable
 from crdtsync.hub.core.pages import Invalid, Item
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered import detours
 from crdtsync.hub.outbound.ordered.cascades import Cascades
 from crdtsync.hub.outbound.ordered.tables import Tables
 from crdtsync.hub.outbound.ordered.window import RECORDS_MAX
+from crdtsync.support.clock import Clock
 
 REPEATS_MAX = 8
 RESTARTS_MAX = 4  # then it takes no detours
@@ -48,18 +48,11 @@ class Compounds(Protocol):
 
 class Transaction(Batch):
     def __init__(
-        self,
-        pipeline: Pipeline,
-        dues: Dues,
-        attempts: Attempts,
-        tables: Tables,
-        system: Sequence[Delivery],
-        compounds: Compounds,
+        self, dues: Dues, attempts: Attempts, tables: Tables, cascades: Cascades, compounds: Compounds, clock: Clock
     ) -> None:
-        """`dues` has the flows that may be written now, parents first.  `system` has all flows into the database."""
+        """`dues` has the flows that may be written now, parents first."""
         super().__init__(dues, attempts)
-        self._clock, self._tables, self._compounds = pipeline.clock, tables, compounds
-        self._cascades = Cascades(pipeline, tables, system)
+        self._clock, self._tables, self._cascades, self._compounds = clock, tables, cascades, compounds
         self._written = 0  # items
         # By flow, the keys of the rows that have got preliminary values, and of those that must not.
         self._detoured: dict[str, set[str]] = defaultdict(set)
