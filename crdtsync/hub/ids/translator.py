@@ -97,10 +97,11 @@ class Translator(Connector):
     # -- reading
 
     def stream(self, position: Any) -> Iterator[Page]:
-        is_first = True
+        is_first, blocked = True, None
         for page in self._inner.stream(position):
-            if is_first or page.gaps or page.blocked is not None:
+            if is_first or page.gaps or page.blocked not in (None, blocked):  # it asks about every table
                 self._watch()
+                blocked = page.blocked
             yield dataclasses.replace(page, events=self._logged(page)) if page.events else page
             # A restored database can be scanned only once the position after its gap is stored.
             if (is_first or page.gaps) and self._pair_unlogged_newcomers():

@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from crdtsync.errors import ConfigError
+from crdtsync.hub.ids.tables import Tables
 from tests.hub.helpers import ready, until
 from tests.hub.ids.databases import TABLES, Database, errors, hub_file, letters, until_all, until_names
 
@@ -225,3 +226,15 @@ def test_a_lost_pair_table_is_reported_and_nothing_is_guessed(hub, office, till,
     till("ALTER TABLE backup RENAME TO crdtsync_till_ids")
     hub(hub_file(*both))
     until_names(both, "Ada L", "Ben")
+
+
+def test_a_change_does_not_make_the_stream_ask_about_every_table(hub, office, branch, monkeypatch):
+    both = [db.create(*TABLES) for db in (branch, office)]
+    branch.add("Ada")
+    ready(hub(hub_file(*both, tables=TABLES)))
+    until_names(both, "Ada")
+    asked = []
+    monkeypatch.setattr(Tables, "note_highest_id", lambda _, entity: asked.append(entity))
+    branch.add("Ben")
+    until_names(both, "Ada", "Ben")
+    assert asked == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 import zlib
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple, TypeVar
@@ -163,8 +164,10 @@ class Publication:
                 memberships[resource] = self.membership(table) or self._add(table)
             except (errors.InsufficientPrivilege, errors.UndefinedTable) as error:
                 blocked |= {flow.name: explain(error) for flow in self.flows if flow.resource == resource}
-        readable = [flow for flow in self.flows if flow.name not in blocked]
-        return Published([Source(name, tables[name], readable) for name in memberships], memberships, blocked)
+        readable: dict[str, list[Flow]] = defaultdict(list)
+        for flow in (flow for flow in self.flows if flow.name not in blocked):
+            readable[flow.resource].append(flow)
+        return Published([Source(name, tables[name], readable[name]) for name in memberships], memberships, blocked)
 
     def _readable_table(self, flow: Flow) -> Relation:
         table = self.db.table(flow.resource)
