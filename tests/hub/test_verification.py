@@ -3,6 +3,7 @@
 import dataclasses
 import time
 from datetime import UTC, date, datetime
+from itertools import pairwise
 
 import pytest
 
@@ -857,3 +858,21 @@ def test_a_brake_holds_the_deletions_of_every_flow_of_its_table(hub, systems):
     systems["erp"].delete("0"), systems["erp"].delete("1")
     until(lambda: found(running)["open_conflicts"] == 2)
     assert "other:1" in running.node
+
+
+def test_many_flows_take_turns_at_a_steady_pace_and_a_request_does_not_wait_for_them(hub, systems, monkeypatch):
+    monkeypatch.setattr(verifier, "MANY_DUE", 2)
+    entities = [f"item{number}" for number in range(6)]
+    text = "".join(f"[entities.{name}]\n" + flow("cache", "out", OFTEN, name) for name in entities)
+    running = hub(text + system("cache", "Database").replace("tests.hub.fakes", __name__))
+
+    def passes_ended():
+        return sorted(report["finished"] or 0 for _, report in running.pipeline.state.logs.items(state.VERIFIED))
+
+    clock.sleep(10)
+    assert len(passes_ended()) == 6
+    assert min(later - earlier for earlier, later in pairwise(passes_ended())) >= verifier.PAUSE_IF_MANY
+    monkeypatch.setattr(verifier, "PAUSE_IF_MANY", 3)
+    asked = clock.time()
+    verify(running.pipeline.state)
+    assert passes_ended()[0] > asked and clock.time() < asked + 2 * verifier.PAUSE_IF_MANY

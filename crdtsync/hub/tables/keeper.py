@@ -26,8 +26,8 @@ from crdtsync.hub.tasks.worker import Worker, WorkerContext
 log = logging.getLogger("crdtsync.hub")
 
 LOOK_SECONDS = 2.0  # between two looks, or longer if they are slow
-LOOK_SECONDS_MAX = 30.0
-SECONDS_PER_TABLE = 0.1  # or longer if there are many tables
+LOOK_SECONDS_MAX = 60.0
+SECONDS_PER_TABLE = 0.2  # or longer if there are many tables
 REST_FACTOR = 25  # times as long as a look has taken
 VANISHED_SECONDS = 10.0  # for which a table may be missing, as in a migration, before it is created again
 WARNINGS_MAX = 50

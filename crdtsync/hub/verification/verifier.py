@@ -38,6 +38,7 @@ QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as 
 QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
 RETRY_SECONDS_MAX = 60.0
 REST_FACTOR = 50  # times as long as the search for the next flow has taken
+MANY_DUE, PAUSE_IF_MANY = 60, 0.5  # flows, and s between their passes.  Small tables would use the whole budget
 
 
 class Verifier:
@@ -96,11 +97,14 @@ class Verifier:
             schedule.take_request(request)
         now, began = self._clock.time(), self._clock.processor_time()
         due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
-        if (chosen := self._most_urgent() or next(filter(self._is_ready, due), None)) is None:
+        urgent = self._most_urgent()
+        if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
             worker.disconnect()
             yield max(WAKE, REST_FACTOR * (self._clock.processor_time() - began))
         else:
             yield from self._verify(chosen)
+            if urgent is None and len(due) > MANY_DUE:
+                yield PAUSE_IF_MANY
         worker.succeeded()
 
     def _new_requests(self) -> list[tuple[Schedule, str]]:
