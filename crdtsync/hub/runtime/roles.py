@@ -29,6 +29,7 @@ class Roles:
         self._state, self._config, self._me = store, config, store.node.name
         self._heard: dict[str, tuple[float, float, bool]] = {}  # node -> (its time, when that was new here, it moved)
         self._eligible_since: dict[str, float] = {}
+        self._looked_at = 0.0
         listed = list(dict.fromkeys(node for system in config.systems.values() for node in system.nodes))
         self._nodes = {name: system.nodes for name, system in config.systems.items()} | {MERGE: listed}
         self._quorum = {name: system.quorum for name, system in config.systems.items()}
@@ -50,8 +51,10 @@ class Roles:
         alive = {node: beat for node, beat in beats.items() if self._alive(node, beat, now)}
         self.alone = not beats and set(self._nodes[MERGE]) <= {self._me}
         self.alive = alive
-        if not is_able:
+        if not is_able or now - self._looked_at > self._config.hub.failover_after:  # a freeze is no time of listening
             self._eligible_since = {}
+        self._looked_at = now
+        if not is_able:
             return set()
         reached = {self._me, *alive, *(self._reachable() if needs_majority else ())}
         wanted = set()
