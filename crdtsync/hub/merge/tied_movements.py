@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from crdtsync.hub.links.edit import TICK
 from crdtsync.hub.merge import level_conflicts
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.policies import RESOLUTION
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from crdtsync import Ledger
 
 END_OF_SECOND = 0.999
-STEP = 0.00001  # s
+TOLERANCE = 0.00001  # s
 
 
 def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger: Ledger, *, is_counted: bool) -> None:
@@ -36,7 +37,7 @@ def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger
         conflicts.close(record, slot, "lapsed", record.merged.values[name], reason="The stock was counted since.")
     # A movement that the hub had before the time of the count is part of it.
     may_be_later = math.floor(at) in dated or _is_coarse(at) or (is_counted and record.merged.version / 1e6 > at)
-    is_answer = counter.system == RESOLUTION and mark is not None and 0 < at - (mark.since or 0) < 2 * STEP
+    is_answer = counter.system == RESOLUTION and mark is not None and 0 < at - (mark.since or 0) < 2 * TOLERANCE
     if not may_be_later or at <= LONG_AGO or is_answer:
         return
     count, *movements = ledger.entries
@@ -52,9 +53,9 @@ def review(conflicts: Conflicts, record: Record, name: str, field: Field, ledger
             "whether they came later (side later), or whether the count includes them (side hub)."
         )
         row = level_conflicts.new_row(record, "later", name, field, count["level"], count["level"] + amount, cause, id)
-        row["sides"][0]["time"], row["link"] = at + STEP, ""
+        row["sides"][0]["time"], row["link"] = at + TICK, ""  # any later, and it would supersede more movements
         conflicts.add(record, slot, row, at)
 
 
 def _is_coarse(counted_at: float) -> bool:
-    return abs(counted_at % 1 - END_OF_SECOND) < STEP
+    return abs(counted_at % 1 - END_OF_SECOND) < TOLERANCE

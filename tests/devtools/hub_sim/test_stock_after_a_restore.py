@@ -102,3 +102,15 @@ def test_the_answer_about_the_second_of_a_count_leaves_the_count_at_its_time(sit
     site.resolve(tie, "later")
     assert site.ledger.value == 798
     assert [conflict["id"] for conflict in site.conflicts()] == [doubt["id"]]
+
+
+def test_the_answer_about_the_second_of_a_count_keeps_a_movement_just_after_the_count(site):
+    site.count_unseen(800)
+    counted_at = site.erp.journal[-1].time
+    site.sell("tied", at=counted_at // 1)
+    site.sell("just after", at=counted_at + 5e-6)
+    site.time.may_step = lambda task: True
+    site.time.sleep(3)
+    (tie,) = site.conflicts()
+    site.resolve(tie, "later")
+    assert site.ledger.value == 798
