@@ -81,3 +81,28 @@ def test_a_cancellation_in_the_second_of_the_backup_reaches_the_erp(tmp_path):
         assert time.run_until(lambda: erp.rows("orders")[0]["status"] == "cancelled", 20, every=0.1)
         cluster.kill("a")
     cluster.close()
+
+
+@pytest.mark.parametrize("first", ["erp", "woo"])
+def test_a_customer_whose_copies_are_read_before_the_account_stays_one_record(tmp_path, first):
+    """The ERP's row has the key that the hub took from the outlet's account, and the other shop has a copy."""
+    world, shops = World(0), ["woo", "outlet"]
+    time, text = world.time, hub_file(FLOWS % {"shops": shops}, ["a"], shops)
+    with SimulatedCluster(time, ["a"]) as cluster, Network(tmp_path, world.clock) as network:
+        erp = network["erp"] = Database(network, SCHEMA)
+        for name in shops:
+            network[name] = Shop(network, world.random, world.later)
+        run(cluster.node("a"), parse(text, tmp_path / "hub.toml"), scheduler=time)
+        time.sleep(3)
+        backup = cluster.backup("a")
+        time.may_step = lambda task: task.name != "stream/erp"  # so the log keeps the hub's insert
+        network["outlet"].site.add_customer("ada@shop.example", "Ada", "Lovelace")
+        assert time.run_until(lambda: erp.rows("customers") and network["woo"].site.customers(), 20, every=0.1)
+
+        node = cluster.restore("a", backup)
+        run(node, parse(text, tmp_path / "hub.toml"), scheduler=time)
+        for held in ({"erp", *shops} - {first}, {"outlet"}, set()):
+            time.may_step = lambda task, held=held: task.name.rpartition("/")[2] not in held
+            time.sleep(2 if first == "woo" or len(held) < 2 else 0.1)
+        time.sleep(3)
+        assert len(list(node.keys("customer:"))) == len(erp.rows("customers")) == 1

@@ -49,9 +49,10 @@ class CustomerTable:
         return self._people.mark(row.get(column) for column in self._columns)
 
     def _is_unmet(self, id: int, key: str) -> bool:
-        """Whether a row has a key of its own making, which no record has."""
-        is_own = self._pairs.spelling.id_in(key) == id
-        return is_own and self._people.person(key) is None and not self._record(key).exists
+        """Whether no record has a row's key, which is of its own making, or which a restored hub has forgotten."""
+        if self._people.person(key) is not None:
+            return False
+        return not (self._record(key).exists if self._pairs.spelling.id_in(key) == id else self._record(key).version)
 
     def meet(
         self, events: Sequence[Event], locked: Callable[[], AbstractContextManager[None]], *, is_log: bool
@@ -68,9 +69,13 @@ class CustomerTable:
         for id, event in rows:
             key, mark = keys.at(id, event.version if is_log else None), self._mark(event.data)
             with deciding:
-                holder = people.holder(mark) if self._is_unmet(id, key) else None
-                if holder is not None and not event.own and pairs.table is not None:
+                is_unmet = self._is_unmet(id, key)
+                is_forgotten = is_unmet and pairs.spelling.id_in(key) != id
+                holder = people.holder(mark) if is_unmet else None
+                if holder is not None and (is_forgotten or not event.own) and pairs.table is not None:
                     twins.setdefault(id, (holder, mark))
+                elif is_forgotten and event.own and mark:
+                    people.note_forgotten(key, mark)
                 elif id not in twins and (people.person(key) is not None or (mark and not event.own)):
                     people.note(key, self._system, mark)
         if twins:

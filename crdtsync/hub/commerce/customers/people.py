@@ -119,7 +119,14 @@ class People:
             if (person := self.person(key)) is not None and person.marks:
                 self._put({f"k/{key}": replace(person, marks={})})
 
-    def unused_key(self, wanted: str) -> str:
+    def note_forgotten(self, key: str, mark: str) -> None:
+        """A database has a row under a key that a restored hub lacks.  Whoever comes with its values gets that key."""
+        self._put({f"m/{mark}": key})
+
+    def unused_key(self, wanted: str, mark: str) -> str:
+        forgotten: str | None = self._rows.get(f"{self._prefix}m/{mark}")
+        if forgotten is not None and self.person(forgotten) is None:
+            return forgotten
         key, number = wanted, 1
         while self.person(key) is not None:
             number += 1

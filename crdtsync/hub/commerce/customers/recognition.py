@@ -39,7 +39,7 @@ class Customers:
         return key
 
     def _new_key(self, who: Identity) -> str:
-        return self._people.unused_key(self._mapper.new_key(who) or "")
+        return self._people.unused_key(self._mapper.new_key(who) or "", who.mark)
 
     def _id_of(self, key: str) -> str:
         person = self._people.person(key)
