@@ -18,6 +18,8 @@ from crdtsync.devtools.hub_sim.scenarios.tables.layout import CACHE, FEED, REFER
 from crdtsync.devtools.hub_sim.scenarios.tables.oracle import Decisions, Oracle
 from crdtsync.devtools.hub_sim.systems import Cache, Database, Queue, Refused
 from crdtsync.devtools.hub_sim.world import World
+from crdtsync.hub.connectors.numbering import pair_table_name
+from crdtsync.hub.ids.pairs import SET_UP
 from crdtsync.hub.operations import status, views
 from crdtsync.hub.verification.source_pass import LOST_OR_DELETED
 
@@ -108,9 +110,15 @@ class Tables(Scenario):
         return None
 
     def _has_ids_everywhere(self) -> bool:
-        """Whether the first copy has reached the last table."""
+        """Whether the hub has set up every table in every database, and the copies have rows in the last."""
         journals = (self.databases[name].journal for name in list(self.databases)[1:])
-        return all(any(change.table == self.layout.tables[-1] for change in journal) for journal in journals)
+        has_rows = all(any(change.table == self.layout.tables[-1] for change in journal) for journal in journals)
+        return has_rows and all(self._tables_with_ids(name) >= set(self.layout.tables) for name in self.databases)
+
+    def _tables_with_ids(self, system: str) -> set[str]:
+        with self.databases[system].engine.reading() as db:
+            query = f"SELECT resource FROM {pair_table_name(system)} WHERE since = {SET_UP}"
+            return {table for (table,) in db.rows(query)} if db.has(pair_table_name(system)) else set()
 
     def afterwards(self, seconds: float, action: Action) -> None:
         self.unfinished += 1
