@@ -3,12 +3,13 @@
 A restore sets sequences back, so a new row can get the key of one that the restore has removed.
 
 An event shows the whole row, and so also the fields that the restore has reverted.  A field that goes back to a value
-which the record has had is left for verification, which asks about it.
+which the row has had is left for verification, which asks about it.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Arrival, Invalid
@@ -69,9 +70,16 @@ class Restores:
 
     def _read_earlier_values(self, work: Work, since: float) -> None:
         if since != self._earlier_since:
-            changes = (entry.change for entry in ChangeLog(work.state).entries(self._route.flow.entity))
-            hashes = (_hash(each.key, name, value) for each in changes for name, value in (each.old or {}).items())
-            self._earlier, self._earlier_since = set(deque(hashes, EARLIER_VALUES_MAX)), since
+            self._earlier, self._earlier_since = set(deque(self._earlier_values(work), EARLIER_VALUES_MAX)), since
+
+    def _earlier_values(self, work: Work) -> Iterator[int]:
+        """Only the conflict log has an edit that lost before the record got it."""
+        entity, system = self._route.flow.entity, self._route.flow.system
+        for _, row in work.state.rows.items(state.CLOSED_CONFLICTS):
+            sides = (side for side in row["sides"] if (row["entity"], side["system"]) == (entity, system))
+            yield from (_hash(row["key"], row["field"], side["value"]) for side in sides)
+        for change in ChangeLog(work.state).changes(entity):
+            yield from (_hash(change.key, name, value) for name, value in (change.old or {}).items())
 
     def _is_reverted(self, record: Record, link: Link, name: str, value: object) -> bool:
         """Once an event since the restore has shown the field, its changes are edits."""
