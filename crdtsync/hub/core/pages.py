@@ -36,6 +36,7 @@ class Origin(Struct, frozen=True):
     attempts: int = 0  # of a dead letter that is replayed
     filling: frozenset[str] = frozenset()  # flows whose first backfill since their mapping changed is not complete
     replaced: Replaced | None = None  # since they were asked for; see `edits/slow_reads.py`
+    follows_failure: bool = False  # the stream has yet to reach the time at which this node took over from a failed one
 
 
 class Arrival(Struct, gc=False):
@@ -48,6 +49,11 @@ class Arrival(Struct, gc=False):
     correlation: str
     duplicate: bool = False  # an event with its id was applied before
     trace: str = ""  # the context of its span; see `tracing/context.py`
+
+    @property
+    def may_be_unknown_write(self) -> bool:
+        """Whether it is the echo of a write by a node that may have failed before its state had replicated."""
+        return self.origin.follows_failure and self.event.own
 
 
 class Reading(Struct, gc=False):

@@ -18,12 +18,13 @@ before that, since a row can have a later value that was never delivered.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Edit, Snapshot
 from crdtsync.hub.links.link import Link, Written
 from crdtsync.hub.logs import verifications
-from crdtsync.hub.logs.change_log import ChangeLog
+from crdtsync.hub.logs.change_log import ChangeLog, Span
 from crdtsync.hub.logs.verifications import OpenGap
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -132,6 +133,18 @@ def doubt_counts(work: Work, route: Route, record: Record, names: list[str], gap
             link.doubted[name] = edit.time
 
 
+def doubt_first_values(work: Work, route: Route, record: Record, names: list[str], gap: OpenGap) -> None:
+    """A failed node may have copied a row that is new to this one.  Unknown values there may be recent edits."""
+    if gap.state_time or not (_can_doubt(work, record) and _hides_writes(work, route, gap)):
+        return
+    link = work.link(record, route.link_prefix)
+    for name in (name for name in names if name != EXISTS and route.rules.policies.get(name, "lww") == "lww"):
+        edit = link.edits[name]
+        earlier = chain([record.merged.values], _values_from_elsewhere(work, route, record, gap))
+        if edit.time == INITIAL and all(values.get(name, UNKNOWN) != edit.value for values in earlier):
+            edit.time = link.doubted[name] = link.synced
+
+
 def _can_doubt(work: Work, record: Record) -> bool:
     """A hub of format 1 refuses a link with the mark."""
     return work.entity(record.entity).layout.format >= 2
@@ -145,9 +158,11 @@ def _hides_writes(work: Work, route: Route, gap: OpenGap) -> bool:
 
 def _values_from_elsewhere(work: Work, route: Route, record: Record, gap: OpenGap) -> Iterator[Snapshot]:
     """What the hub may have written.  A write that was not confirmed before a crash has left no trace in the link."""
-    for entry in ChangeLog(work.state).entries(record.entity, since=gap.since - LOOK_BACK, mentioning=[record.key]):
+    log = ChangeLog(work.state)
+    spans = [Span(record.key), *log.spans(record.entity, record.key)]
+    for entry in log.entries(record.entity, since=gap.since - LOOK_BACK, mentioning={span.key for span in spans}):
         change = entry.change
-        if change.key == record.key and change.system != route.flow.system and change.new:
+        if change.system != route.flow.system and change.new and any(span.covers(change) for span in spans):
             yield change.new
 
 

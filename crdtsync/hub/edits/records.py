@@ -15,7 +15,7 @@ from crdtsync.hub.edits.keys import KeyReader
 from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.restores import Restores
 from crdtsync.hub.edits.settled import SettledEdits
-from crdtsync.hub.links.edit import EXISTS, NEVER, TICK, UNKNOWN, Snapshot
+from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.validation import Validator
@@ -215,6 +215,8 @@ class RecordReader:
             echoed = self._observe_echo(record, link, snapshot, arrival)
             link.pending |= awaited
         time = arrival.time
+        if arrival.may_be_unknown_write and (record.merged.exists or not self._written_counts):
+            time = INITIAL + TICK  # it looks like a trigger's edit, so it counts, but as early as it can have been
         if gap and time == gap.state_time and self._has_coarse_rival and not link.known:
             time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
         edited = link.observe(
@@ -226,9 +228,10 @@ class RecordReader:
             echoes.backdate_forgotten_insert(route, link, record, edited)
         if edited is None and not echoed:
             return False
+        record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
         if gap and edited:
             echoes.doubt_counts(work, route, record, [name for name in self._written_counts if name in edited], gap)
-        record.dirty[route.link_prefix], link.synced = route.rules, arrival.origin.received
+            echoes.doubt_first_values(work, route, record, edited, gap)
         if event.ref is not None and arrival.version >= link.version:
             link.ref = event.ref
         if self._flow.dry_run:

@@ -46,7 +46,8 @@ def _find_until_flushed(readings: Sequence[Reading], readers: Mapping[str, Reade
     findings = []
     for reading in readings:
         name = reading.flow.name
-        finding = shortcut.take(reading) if (shortcut := shortcuts.get(name)) and not reading.is_new_row else None
+        is_usual = not (reading.is_new_row or reading.arrival.may_be_unknown_write)
+        finding = shortcut.take(reading) if is_usual and (shortcut := shortcuts.get(name)) else None
         findings.append(finding or _find(reading, readers[name], work))
         if finding is None and work.flushes != flushes:
             break

@@ -51,7 +51,13 @@ class Express:
 
     def take(self, work: Work, events: list[Event], origin: Origin, page_id: str) -> Taken:
         """Apply as many of the first events as it can."""
-        if not self._flows or origin.kind != "stream" or origin.flow or type(events) is not list:
+        if (
+            not self._flows
+            or origin.kind != "stream"
+            or origin.flow
+            or origin.follows_failure
+            or type(events) is not list
+        ):
             return Taken()
         lanes = {flow.resource: compiled.native.Lane(columns) for flow, columns, _ in self._flows}
         express = compiled.native.Express(codec.COMPILED, PackedEvent, lanes, xxhash.xxh3_64_hexdigest)

@@ -39,6 +39,9 @@ class Gaps:
         self.unread = {flow.name: flow.resource for flow in self._flows if awaits_preview(self._store, flow)}
         self._truncations: dict[str, str] = {}  # by resource, the transaction that has emptied it and may refill it
         self._started = store.clock.time()
+        has_failed = routes and heartbeats.has_failed_holder(store, config.systems[routes[0].flow.system])
+        self.taken_over_at = self._started if has_failed else 0  # from a node that has failed
+        self._written = [route.flow for route in routes if route.two_way and route.exact and route.flow.backfill]
         self._moved_at = 0.0
         self._watched: dict[str, float] = {}  # by resource, when it last had an event; see `quiet_for`
 
@@ -58,6 +61,12 @@ class Gaps:
                 self._open(flow, gap.kind, reason, at_takeover=at_takeover, is_reload=gap.is_replaced)
             elif not (is_backfilled or flow.dry_run):
                 flow_conflicts.open_about_gap(self._store, flow, reason)
+
+    def note_missing_position(self) -> None:
+        """Without a position no connector reports a gap, although a failed node may have read and written."""
+        for flow in self._written if self.taken_over_at else ():
+            if flow.name in self.verified:
+                self._open(flow, "lost", "A node has failed before its position was replicated.", at_takeover=True)
 
     def note_move(self) -> None:
         """The system has moved with all its changes.  Its stream finds another log there, but nothing was reverted."""

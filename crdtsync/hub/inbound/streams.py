@@ -143,7 +143,9 @@ class PageReader:
             for flow in ambiguous
             if flow.entity in moved
         ]
-        return self._store.rows.get(self._position_key(method))
+        if (position := self._store.rows.get(self._position_key(method))) is None and method == "stream":
+            self._intake.gaps.note_missing_position()
+        return position
 
     def _position_key(self, method: Method) -> str:
         return f"{state.POSITIONS}{self._system}/{method}"
@@ -158,7 +160,9 @@ class PageReader:
         if page.events and (events := self._intake.gaps.screen(page.events)) is not page.events:
             page = dataclasses.replace(page, events=events)
         key, moved = self._position_key(method), page.position is not None and page.position != position
-        origin, rows = Origin(method, self._pipeline.clock.time()), {key: page.position} if moved else None
+        follows_failure = self.read_until < self._intake.gaps.taken_over_at
+        origin = Origin(method, self._pipeline.clock.time(), follows_failure=follows_failure)
+        rows = {key: page.position} if moved else None
         if method == "stream" and self._transactions is not None:
             self._transactions.apply(page, origin, rows)
         elif page.events or moved:

@@ -63,7 +63,7 @@ class Link(Struct, array_like=True):
     unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
     traces: list[str] = []  # the trace contexts of those edits, while tracing is on
     outside: Version = None  # in which the row did not match the flow's filter, unless it has matched since
-    doubted: dict[str, Time] = {}  # by ledger, the time of an edit that may be a write of the hub and no count
+    doubted: dict[str, Time] = {}  # by field, the time of an edit that may be a write of the hub instead
 
     # -- what the system has
 

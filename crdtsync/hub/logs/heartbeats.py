@@ -28,6 +28,11 @@ def standbys(store: State, system: System) -> dict[str, dict[str, Any]]:
     return {node: beat for node, beat in beats if node != store.node.name and node in (system.nodes or [node])}
 
 
+def has_failed_holder(store: State, system: System) -> bool:
+    """Whether another node has run a system and has not handed it over, so that its last work may be missing here."""
+    return any(system.name in beat["roles"] and not beat["stopped"] for beat in standbys(store, system).values())
+
+
 def seen_by_standbys(store: State, system: System, seconds_min: float = 0) -> dict[str, float]:
     """By node, the time of this node's last heartbeat that a standby has.
 

@@ -42,7 +42,11 @@ class UndatedEdits:
     def _may_be_older(self, record: Record, name: str, found: Candidate, rival: Candidate) -> bool:
         """Whether verification has found an edit that may have been made before its rival."""
         route = self._databases.get(found.link)
-        if route is None or (link := record.links[route.link_prefix]).correlation != verifications.CORRELATION:
+        if route is None:
+            return False
+        if (link := record.links[route.link_prefix]).doubted.get(name) == found.time:
+            return True
+        if link.correlation != verifications.CORRELATION:
             return False
         if name in link.written and link.written[name].time >= rival.time:  # it has replaced the rival's value
             return False

@@ -56,8 +56,7 @@ class Judge:
         self._levels, self._accounts = levels, levels.accounts
         chosen = {route.flow.unexplained, route.reading.flow.unexplained} - {"correct"}
         self._policy: Outcome = chosen.pop() if chosen else "correct"
-        others = heartbeats.standbys(pipeline.state, pipeline.config.systems[route.flow.system])
-        has_failed = any(route.flow.system in beat["roles"] and not beat["stopped"] for beat in others.values())
+        has_failed = heartbeats.has_failed_holder(pipeline.state, pipeline.config.systems[route.flow.system])
         self._unsure_until = pipeline.clock.time() + TAKEOVER_SECONDS if has_failed else 0
         self._has_loaded = False
         self._reports: list[tuple[Outcome, Row]] = []  # of the unit of work at hand
