@@ -51,10 +51,8 @@ def test_the_walk_works_as_written(tmp_path: Path) -> None:
     program.chmod(0o755)
     path = {"PATH": f"{tmp_path / 'bin'}:{environment()['PATH']}", "PYTHONPATH": str(ROOT)}
     (tmp_path / "walk.sh").write_text(commands)
-    done = subprocess.run(
-        ["bash", "walk.sh"],
-        cwd=tmp_path, env=environment(**path), capture_output=True, text=True, timeout=WALK_MAX,
-    )  # fmt: skip
+    command = ["timeout", str(WALK_MAX), "bash", "walk.sh"]  # unlike Python's timeout, it also ends the nodes
+    done = subprocess.run(command, cwd=tmp_path, env=environment(**path), capture_output=True, text=True)
     logs = "".join(log.read_text()[-2000:] for log in sorted(tmp_path.glob("*.log")))
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}\n{logs}"
     for number, wanted in enumerate(shown):
