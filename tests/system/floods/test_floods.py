@@ -31,13 +31,16 @@ import pytest
 import crdtsync
 from crdtsync.security.selftest import client_context
 from crdtsync.transport.pb import data_pb2 as pb
+from tests.lengths import LONG_PERCENT
 from tests.security.support import client_pair, node_pair, settings, write
 from tests.system.floods import wire
 from tests.system.floods.wire import Connect, call, frame, hung_up, message, push
 from tests.system.integration.waiting import until
 
 MIB = 1 << 20
-PORTS = ("data", pytest.param("admin", marks=pytest.mark.long), "node")  # data and admin use one server class
+PORTS: list[object] = ["data", "node"]
+if LONG_PERCENT == 100:  # the admin port has the same server class as the data port
+    PORTS.append(pytest.param("admin", marks=pytest.mark.long))
 BASE_MEMORY = 96 * MIB  # allowed growth for a flood of any size, because allocators retain freed memory
 UNCHANGED = ("keys", "buckets", "members")
 METHODS = {"data": "/crdtsync.v1.Data/Apply", "admin": "/crdtsync.v1.Admin/Status",
