@@ -11,6 +11,7 @@ import pytest
 import crdtsync
 from crdtsync.cli.commands.bench import chosen
 from crdtsync.devtools.bench.adapters import adapter, postgres_server
+from crdtsync.devtools.bench.adapters.mariadb import MariaDBOrders
 from crdtsync.devtools.bench.adapters.orders import Orders
 from crdtsync.devtools.bench.drivers import hub_size, hub_webhooks
 from tests.devtools.bench.test_everyday import failed, sample
@@ -91,6 +92,18 @@ def test_stray_write_to_a_table_is_noticed(
 
     monkeypatch.setattr(adapter("postgres-replication"), "settle", write)
     assert failed(sample("hub-tables", "postgres-replication", tmp_path).checks) == [check]
+
+
+@pytest.mark.long
+def test_a_write_to_mariadb_counts_only_in_the_table_of_orders(tmp_path: Path) -> None:
+    require("hub-mariadb")
+    with closing(MariaDBOrders(tmp_path)) as orders:
+        orders.insert(range(10), 10)
+        before = orders.versions()
+        orders.query("CREATE TABLE marks SELECT 1 AS counter")
+        assert orders.versions() == before
+        orders.query("UPDATE orders SET total = total + 1 WHERE id = 7")
+        assert orders.versions() != before
 
 
 def test_backlog_has_not_arrived_while_an_earlier_row_is_missing(tmp_path: Path) -> None:

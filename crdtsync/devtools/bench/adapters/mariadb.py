@@ -24,6 +24,7 @@ SETTINGS = {
     "log-bin": "bin",
     "binlog-format": "ROW",
     "binlog-row-metadata": "FULL",
+    "userstat": "ON",  # counts the changed rows of each table
     "character-set-server": "utf8mb4",
     "default-time-zone": "+00:00",
     "net-write-timeout": 3600,  # the reader is suspended while its backlog is written
@@ -91,8 +92,9 @@ class MariaDBOrders:
             )
 
     def versions(self) -> object:
-        """Return what any write changes."""
-        return self.query("SELECT @@gtid_binlog_pos")
+        """Count the changes of this table only: the hub renews its own mark in another."""
+        changed = f"table_name = '{TABLE}' AND rows_changed > 0"
+        return self.query(f"SELECT rows_changed FROM information_schema.table_statistics WHERE {changed}")
 
     def all_rows(self) -> list[dict[str, Any]]:
         """Return what `Orders.rows` does."""
