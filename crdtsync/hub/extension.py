@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from contextlib import AbstractContextManager
 
-    from crdtsync.hub.config.ids import Findings
     from crdtsync.hub.config.routes import Route
     from crdtsync.hub.connector import Event, Result, Write
     from crdtsync.hub.core.pages import Arrival, Finding, Reading
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
     from crdtsync.hub.mapping.mapper import Mapper
     from crdtsync.hub.records.record import Record
     from crdtsync.hub.records.work import Work
-    from crdtsync.hub.spec import Flow, HubConfig
+    from crdtsync.hub.spec import Findings, Flow, HubConfig
     from crdtsync.hub.store.state import State
 
 Levels = dict[str, int | None]  # by field, the level to write in place of the record's, or None for no write

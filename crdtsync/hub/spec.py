@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from operator import attrgetter
@@ -28,6 +29,8 @@ LATER_KEYS = (
     *("existing", "explicit_deletes_share", "reload_wait"),
 )
 
+Keys = tuple[str | int, ...]  # the path to a key of the file, such as ("flows", 2, "map")
+Findings = Iterator[tuple[Keys, str]]  # mistakes in the file, each with a message
 Count = Annotated[int, Meta(ge=1)]
 FieldType = Literal["", "string", "integer", "float", "decimal", "boolean", "date", "datetime", "list"]
 
@@ -301,7 +304,7 @@ class HubConfig:
     systems: dict[str, System]
     flows: list[Flow]
     path: Path = Path("hub.toml")  # relative paths and Python modules are looked up beside it
-    lines: dict[tuple[str | int, ...], int] = field(default_factory=dict, repr=False)
+    lines: dict[Keys, int] = field(default_factory=dict, repr=False)
     secrets: frozenset[str] = field(default=frozenset(), repr=False)
     file: HubConfig | None = None  # all of it, if this is only the part that one hub runs; see `partitions/layout.py`
     partition: int | None = None  # the number of the partition whose part this is

@@ -19,13 +19,10 @@ from crdtsync.hub.kit import expressions
 from crdtsync.hub.leases.settings import mistakes as lease_mistakes
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.mapping.validation import load_schema, threshold
-from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
+from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Findings, Flow, HubConfig, Keys
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
 from crdtsync.hub.tracing.settings import destination
-
-Keys = tuple[str | int, ...]
-Findings = Iterator[tuple[Keys, str]]
 
 NAME = re.compile(r"[A-Za-z][\w-]{0,39}", re.ASCII)
 FLOW_NAME = re.compile(r"[\w.-]{1,180}")
@@ -37,6 +34,12 @@ def new_connector(config: HubConfig, system: str) -> Connector:
     own = {flow.name: flow for flow in config.flows}
     flows = [own.get(flow.name, flow) for flow in config.file.flows] if config.file else config.flows
     return connector_class(spec.type)(spec, [flow for flow in flows if flow.system == system], config.folder)
+
+
+def connector_can(config: HubConfig, system: str, *methods: str) -> bool:
+    """Whether a system's connector supports any of these methods.  It does not connect."""
+    with closing(new_connector(config, system)) as connector:
+        return any(map(connector.can, methods))
 
 
 class StoredNotes(Notes):
@@ -67,11 +70,9 @@ def connector_with_state(config: HubConfig, system: str, store: State) -> Connec
 
 def copies_json_null(config: HubConfig, flow: Flow) -> bool:
     """Whether the records of a flow's entity go from one table to another in systems that both have JSON's null."""
-    file = config.file or config
+    file = config.whole
     flows = [
-        other
-        for other in file.flows
-        if other.entity == flow.entity and connector_class(file.systems[other.system].type).has_json_null
+        each for each in file.flows_about(flow.entity) if connector_class(file.systems[each.system].type).has_json_null
     ]
     return any(one.inbound and other.outbound and one.link != other.link for one in flows for other in flows)
 
@@ -193,11 +194,9 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
         for path in paths:
             writes = flow.outbound and (key == "key" or path in written.values())
             yield from _attempt((*keys, key), _writable if writes else expressions.getter, path)
-    for key, compile_ in (("where", expressions.predicate), ("transform", expressions.function)):
-        if getattr(flow, key):
-            yield from _attempt((*keys, key), compile_, getattr(flow, key))
-    if flow.transform_out:
-        yield from _attempt((*keys, "transform_out"), expressions.function, flow.transform_out)
+    for key in ("where", "transform", "transform_out"):
+        if text := getattr(flow, key):
+            yield from _attempt((*keys, key), expressions.predicate if key == "where" else expressions.function, text)
     if flow.transform_out and flow.direction != "both":
         yield (*keys, "transform_out"), '`transform_out` is for direction = "both". Use `transform`.'
     for key in ("read_only", "write_only"):
@@ -226,7 +225,7 @@ def _directions(config: HubConfig, connector: Connector) -> Iterator[Problem]:
             yield Problem(
                 f"With these settings, {kind} cannot be written to. Its page says which it needs.", flow, "direction"
             )
-        if flow.table_like and not (connector.can("catalogue") and _has_catalogue(config, flow.table_like)):
+        if flow.table_like and not (connector.can("catalogue") and connector_can(config, flow.table_like, "catalogue")):
             yield Problem("`table_like` works between PostgreSQL, MySQL and SQLite.", flow, "table_like")
         if flow.inbound and not (pulls or connector.can("receive")):
             yield Problem(
@@ -234,16 +233,9 @@ def _directions(config: HubConfig, connector: Connector) -> Iterator[Problem]:
             )
 
 
-def _has_catalogue(config: HubConfig, system: str) -> bool:
-    with closing(new_connector(config, system)) as connector:
-        return connector.can("catalogue")
-
-
 def without_listener(config: HubConfig) -> Iterator[tuple[str, str]]:
     """(file:line, message) for each flow that only webhooks feed, if the file has no `listen`."""
     for index, flow in enumerate(() if config.hub.listen else config.flows):
-        connector = new_connector(config, flow.system)
-        if flow.inbound and not any(map(connector.can, ("stream", "poll", "scan"))):
+        if flow.inbound and not connector_can(config, flow.system, "stream", "poll", "scan"):
             message = 'This flow reads webhooks. Start the node with --http, or add listen = "127.0.0.1:7430" to [hub].'
             yield config.where("flows", index, "direction"), message
-        connector.close()

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import closing
 from typing import TYPE_CHECKING
 
 from crdtsync.errors import QueryError
-from crdtsync.hub.spec import QUERY, Entity, Field, HubConfig
+from crdtsync.hub.spec import QUERY, Entity, Field, Findings, HubConfig
 from crdtsync.hub.store import state
 
 if TYPE_CHECKING:
     from crdtsync.query.views.definition import Definition
 
-Findings = Iterator[tuple[tuple[str | int, ...], str]]
 FOR_EDITED = ("schema", "rules", "ids", "match")  # keys of an entity that concern what systems send
 
 

@@ -8,9 +8,10 @@ import re
 import sys
 import tomllib
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from enum import Enum
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar, get_args, get_origin
 from urllib.parse import unquote
 
 import msgspec
@@ -18,16 +19,14 @@ import msgspec
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import stock
 from crdtsync.hub.config.checks import problems
-from crdtsync.hub.config.choices import choices_at
 from crdtsync.hub.config.flow_groups import expand_flows
 from crdtsync.hub.config.toml_lines import key_lines, string_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.units import Seconds
-from crdtsync.hub.spec import LATER_KEYS, Entity, Field, Flow, HubConfig, Settings, System, Table
+from crdtsync.hub.spec import LATER_KEYS, Entity, Field, Flow, HubConfig, Keys, Settings, System, Table
 
 T = TypeVar("T", bound=Table)
-Keys = tuple[str | int, ...]
 
 VARIABLE = re.compile(r"\$(\$?)\{(\w+)(?::-([^}]*))?\}")
 SECRET_KEY = re.compile(r"secret|password|token|key|authorization", re.IGNORECASE)
@@ -212,6 +211,21 @@ class _Reader:
         if flow.sells is not None and not flow.sells.field:
             flow.sells.field = stock.only_ledger(entity.fields)
         return flow
+
+
+def choices_at(kind: Any, path: Sequence[str | int]) -> list[Any]:
+    """The values of the Literal or Enum at a path into a type.  The path's list indexes do not matter."""
+    names = [part for part in path if isinstance(part, str)]
+    if get_origin(kind) is Literal:
+        return list(get_args(kind))
+    if get_origin(kind) is not None:  # Annotated, a union, a list or a dict
+        return [choice for inner in get_args(kind) for choice in choices_at(inner, names)]
+    if isinstance(kind, type) and issubclass(kind, Enum):
+        return [member.value for member in kind]
+    if isinstance(kind, type) and issubclass(kind, msgspec.Struct) and names:
+        types = {field.encode_name: field.type for field in msgspec.structs.fields(kind)}
+        return choices_at(types.get(names[0]), names[1:])
+    return []
 
 
 def _movements(flow: dict[str, Any], defaults: dict[str, Any]) -> dict[str, Any]:

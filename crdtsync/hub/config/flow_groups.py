@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import HubConfig, Keys
 
 EVERY_ENTITY = "*"  # that has no other flow in the system
 ENTITY_DEFAULTS = ("resource", "key")  # keys of an entity that stand in for those that its flows leave out
@@ -15,7 +15,7 @@ def expand_flows(config: HubConfig, tables: list[Any]) -> list[Any]:
     single = [(index, each) for index, table in enumerate(tables) for each in _for_each_system(table)]
     tables = [table for _, table in single]
     expanded = [(index, each) for index, table in single for each in _members(config, table, tables)]
-    lines_of: dict[str | int, dict[tuple[str | int, ...], int]] = {}
+    lines_of: dict[str | int, dict[Keys, int]] = {}
     for keys in [keys for keys in config.lines if keys[0] == "flows" and len(keys) > 1]:
         lines_of.setdefault(keys[1], {})[keys[2:]] = config.lines.pop(keys)
     flows = []

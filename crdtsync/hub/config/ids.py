@@ -9,9 +9,7 @@ from dataclasses import dataclass, field
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.spec import Entity, Flow, HubConfig
-
-Findings = Iterator[tuple[tuple[str | int, ...], str]]
+from crdtsync.hub.spec import Entity, Findings, Flow, HubConfig
 
 
 @dataclass

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from crdtsync.hub.connector import Connector, Problem
-from crdtsync.hub.spec import Entity, Flow, HubConfig
-
-Findings = Iterator[tuple[tuple[str | int, ...], str]]
+from crdtsync.hub.spec import Entity, Findings, Flow, HubConfig
 
 ADVICE = "Remove one of the two."
 TYING_KEYS = ("movements", "each", "lines", "table_like", "all_columns")  # of a flow

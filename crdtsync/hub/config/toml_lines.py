@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-Keys = tuple[str | int, ...]
+from crdtsync.hub.spec import Keys
 
 PART = r"""(?:[\w-]+|"[^"]*"|'[^']*')"""
 DOTTED = rf"{PART}(?:\s*\.\s*{PART})*"

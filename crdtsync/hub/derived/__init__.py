@@ -8,8 +8,7 @@ new query are all the same case, and none of them can lose a change.
 |----------------|--------------------------------------------------------------|
 | `waiting`      | holds a start back until the query's entities are complete   |
 | `sources`      | reads the records of the query's entities, and their changes |
-| `outlet`       | in a partition, lets the main hub read them                  |
-| `feeds`        | follows one outlet                                           |
+| `outlet`       | lets the main hub follow them in a partition                 |
 | `holds`        | holds a stream meanwhile, on the node that reads it          |
 | `partitioned`  | follows all partitions of the query's entities, to a cut     |
 | `records`      | writes the result's rows as records                          |

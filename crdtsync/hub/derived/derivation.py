@@ -128,8 +128,7 @@ class Derivation:
 
     def unknown_fields(self) -> list[str]:
         """A sentence for each field that the query reads, and that is probably misspelled."""
-        config, columns = self.pipeline.config, self.view.definition.columns
-        entities = (config.file or config).entities
+        entities, columns = self.pipeline.config.whole.entities, self.view.definition.columns
         return [
             f"No record of {table} has the field {name!r}. Correct the name, or put it in double quotes."
             for table, name in sorted(self.view.unseen)

@@ -9,7 +9,7 @@ from crdtsync.errors import QueryError
 from crdtsync.hub.config.derived import fingerprint
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.derived.derivation import Derivation
-from crdtsync.hub.derived.feeds import PartitionUnavailable
+from crdtsync.hub.derived.outlet import PartitionUnavailable
 from crdtsync.hub.derived.sources import LogLost
 from crdtsync.hub.derived.verification import Verification
 from crdtsync.hub.derived.waiting import wait_for_sources

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing, suppress
 
 from crdtsync import errors
 from crdtsync.hub.core.layouts import Layouts
-from crdtsync.hub.derived.feeds import PartitionUnavailable
+from crdtsync.hub.derived.outlet import PartitionUnavailable
 from crdtsync.hub.partitions.cuts import STILL_SECONDS, Cuts
 from crdtsync.hub.partitions.exchange import reachable_holders
 from crdtsync.hub.store import codec, state

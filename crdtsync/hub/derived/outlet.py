@@ -1,4 +1,4 @@
-"""Where a partition lets the main hub read the records that one derived entity is computed from.
+"""Both ends of the outlet at which the main hub reads a partition's records, for one derived entity.
 
 The main hub keeps the position in the change log, so a lost answer costs nothing, and any node that runs the partition
 can go on from there.  An outlet answers only once it has all that an earlier run of the partition may have had.
@@ -7,7 +7,7 @@ can go on from there.  An outlet answers only once it has all that an earlier ru
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -19,6 +19,7 @@ from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, LogLost, Position, Rec
 from crdtsync.hub.derived.waiting import Condition, completeness
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.merge import flow_conflicts
+from crdtsync.hub.partitions import remote
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.steps import Steps
@@ -46,8 +47,8 @@ class Answer(NamedTuple):
 def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) -> Steps[None]:
     """The job of a `Worker`, on the node that merges the partition."""
     config, started, outlet = pipeline.config, pipeline.clock.time(), Outlet(pipeline, worker)
-    assert config.file is not None and config.partition is not None
-    sources = [name for name in partitioned_sources(config.file, derived) if name in config.entities]
+    assert config.partition is not None
+    sources = [name for name in partitioned_sources(config.whole, derived) if name in config.entities]
     with exchange.serving_outlet(config.partition, derived, outlet):
         for awaited, is_done in (
             each for source in sources for each in _recovery(pipeline, worker.context.progress, source, started)
@@ -115,3 +116,42 @@ class Outlet:
             awaited, is_done = _stream(self._worker.context.progress, flow, resumed_at)
             if not is_done():
                 raise Unavailable(f"It waits for {awaited}.")
+
+
+class PartitionUnavailable(Unavailable):
+    """Its message continues "It waits for"."""
+
+
+class Feed:
+    """The main hub's side of an outlet: follows one entity in one partition, wherever that runs.
+
+    It takes its place in the log with its first answer.  A call that fails can be repeated.
+    """
+
+    def __init__(self, exchange: Exchange, derived: str, entity: str, partition: int, columns: Iterable[str]) -> None:
+        self._exchange, self._derived, self._partition = exchange, derived, partition
+        self.entity, self._columns = entity, list(columns)
+        self._position: Position | None = None
+        self._outlet: remote.Outlet | None = None
+
+    def read(self, after: str | None = None, ages: dict[str, float] | None = None) -> Answer:
+        """The next changes; see `Question`.  Raises PartitionUnavailable and LogLost."""
+        try:
+            found = self._ask(list(Question(self.entity, self._columns, ages or {}, self._position, after)))
+        except Unavailable as error:
+            raise PartitionUnavailable(f"partition {self._partition} of {self.entity}. {error}") from None
+        if found is None:
+            raise LogLost
+        answer = Answer(*found)
+        self._position = answer.position
+        return answer
+
+    def _ask(self, question: list[Any]) -> list[Any] | None:
+        if self._outlet is not None:
+            try:
+                return self._outlet.read(question)
+            except Unavailable:
+                self._outlet = None
+                raise
+        self._outlet, found = self._exchange.find_outlet(self._partition, self._derived, question)
+        return found

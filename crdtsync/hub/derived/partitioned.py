@@ -11,9 +11,8 @@ from contextlib import ExitStack
 
 from crdtsync.hub.config.derived import held_systems
 from crdtsync.hub.core.layouts import Layouts
-from crdtsync.hub.derived.feeds import Feed, PartitionUnavailable
 from crdtsync.hub.derived.holds import HOLD_SECONDS, Hold
-from crdtsync.hub.derived.outlet import Answer
+from crdtsync.hub.derived.outlet import Answer, Feed, PartitionUnavailable
 from crdtsync.hub.derived.sources import Records
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.spec import HubConfig

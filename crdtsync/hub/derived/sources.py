@@ -7,6 +7,7 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.logs.change_log import ChangeLog
@@ -29,9 +30,12 @@ class LogLost(Exception):
 
 def keys_under(store: State, prefix: str) -> Iterator[list[str]]:
     """In pages, and without the prefix."""
-    keys = (key.removeprefix(prefix) for key in store.bucket.keys(prefix))
-    while page := list(itertools.islice(keys, RECORDS_AT_ONCE)):
-        yield page
+    return chunks((key.removeprefix(prefix) for key in store.bucket.keys(prefix)), RECORDS_AT_ONCE)
+
+
+def stored_keys(store: State, entity: str) -> Iterator[list[str]]:
+    """Of an entity's records, and then of its maps, in pages."""
+    return itertools.chain(keys_under(store, state.merged_prefix(entity)), keys_under(store, f"{entity}:"))
 
 
 class Source:
@@ -50,14 +54,9 @@ class Source:
 
     def listing(self) -> Iterator[Records]:
         """All records that exist, in pages."""
-        items = self._store.bucket.items(self._prefix)
-        while page := list(itertools.islice(items, RECORDS_AT_ONCE)):
+        for page in chunks(self._store.bucket.items(self._prefix), RECORDS_AT_ONCE):
             found = self._records({item.key.removeprefix(self._prefix): item.value for item in page})
             yield {key: values for key, values in found.items() if values is not None}
-
-    def key_pages(self) -> Iterator[list[str]]:
-        """Of all records, also the deleted ones, in pages."""
-        return keys_under(self._store, self._prefix)
 
     def page_after(self, key: str) -> Records:
         """The next records in the order of their keys, also the deleted ones."""

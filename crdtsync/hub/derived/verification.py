@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.derived import fingerprint, verified_as
 from crdtsync.hub.derived.derivation import Derivation
-from crdtsync.hub.derived.feeds import PartitionUnavailable
-from crdtsync.hub.derived.sources import keys_under
+from crdtsync.hub.derived.outlet import PartitionUnavailable
+from crdtsync.hub.derived.sources import keys_under, stored_keys
 from crdtsync.hub.logs import verifications
 from crdtsync.hub.spec import Entity
 from crdtsync.hub.store import state
@@ -59,7 +59,7 @@ class Verification:
         """Yields after each step."""
         view, records, repaired = derivation.view, 0, 0
         for source in derivation.sources:
-            for keys in source.key_pages():
+            for keys in keys_under(self._store, state.merged_prefix(source.entity)):
                 repaired += derivation.read_again(source, keys)
                 yield
         if (partitioned := derivation.partitioned) is not None:
@@ -70,10 +70,9 @@ class Verification:
                         missed, last = partitioned.compare(feed, last)
                         repaired += missed
                     yield
-        for prefix in (state.merged_prefix(derivation.entity), f"{derivation.entity}:"):
-            for keys in keys_under(self._store, prefix):
-                view.adopt(keys, due=False)
-                yield
+        for keys in stored_keys(self._store, derivation.entity):
+            view.adopt(keys, due=False)
+            yield
         after = ""
         while (step := view.step_again(after)) is not None:
             repaired += derivation.write(step, check_maps=True)

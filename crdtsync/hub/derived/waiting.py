@@ -6,9 +6,8 @@ A result from half of the stock would ask for reorders, and one from half of the
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
 
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.core.signals import Progress
@@ -30,7 +29,8 @@ def wait_for_sources(pipeline: Pipeline, entity: str, worker: Worker) -> Steps[N
 
 def completeness(pipeline: Pipeline, progress: Progress, source: str) -> Iterator[Condition]:
     """What an entity needs to have all its records.  Await each before taking the next."""
-    flows = _backfilled_flows(pipeline, source)
+    readers = (flow for flow in pipeline.config.flows_about(source) if flow.inbound and not flow.dry_run)
+    flows = [flow.name for flow in readers if flow.backfill and connector_can(pipeline.config, flow.system, "scan")]
     yield f"the backfill of {source}", lambda: all(_is_complete(pipeline, flow) for flow in flows)
     since = pipeline.clock.monotonic()
     if pipeline.config.entities[source].sql:
@@ -46,15 +46,6 @@ def _sources(pipeline: Pipeline, entity: str) -> list[str]:
     spec, entities = pipeline.config.entities[entity], pipeline.config.entities
     direct = [name for name in definition_of(spec).columns if name in entities] if spec.sql else []
     return list(dict.fromkeys(each for source in direct for each in (*_sources(pipeline, source), source)))
-
-
-def _backfilled_flows(pipeline: Pipeline, entity: str) -> list[str]:
-    found = []
-    for flow in pipeline.config.flows:
-        if flow.entity == entity and flow.inbound and flow.backfill and not flow.dry_run:
-            with closing(new_connector(pipeline.config, flow.system)) as connector:
-                found += [flow.name] if connector.can("scan") else []
-    return found
 
 
 def _is_complete(pipeline: Pipeline, flow: str) -> bool:

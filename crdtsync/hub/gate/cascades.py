@@ -11,7 +11,7 @@ from crdtsync.hub.connector import Connector, Unavailable, Write
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.core.pages import Invalid, chunks
 from crdtsync.hub.gate.effects import Effect
-from crdtsync.hub.identity.checks import doubt
+from crdtsync.hub.identity.checks import require_known
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import HubConfig
@@ -58,8 +58,7 @@ def in_other_systems(
         try:
             # In a context of its own, since this task's term is not for that system.
             with closing(contextvars.Context().run(connect, config, flow.system, store)) as connector:
-                if reason := doubt(store, connector):
-                    raise Unavailable(reason)
+                require_known(store, connector)
                 effects += effects_of(flow.system, rows_to_delete(connector, route, keys))
         except NotImplementedError:
             continue

@@ -299,10 +299,8 @@ class Gate:
         """Whether an earlier attempt can only have written these very values, so that another row is not the hub's."""
         if is_before_recovery(self._store.rows, write.version / 1e6):
             return False
-        if (
-            not self._pipeline.layouts.standing.alone and write.time < self._started
-        ):  # another node may have gone further
-            return False
+        if not self._pipeline.layouts.standing.alone and write.time < self._started:
+            return False  # another node may have gone further
         (row,) = self._store.rows.packed(state.merged_prefix(self._flow.entity), [write.key])
         merged = read_merged(row)
         if merged.version != write.version or merged.deleted_at >= INITIAL:

@@ -73,7 +73,7 @@ class Question:
         )
         if is_renamed:
             follow = f"Take {system} for a new system. Its rows are copied again, except those that `match` pairs."
-        flow = (self._config.flows_of(system) or (self._config.file or self._config).flows_of(system))[0]
+        flow = (self._config.flows_of(system) or self._config.whole.flows_of(system))[0]
         return flow_conflicts.open_conflict(self._store, flow, "identity", f"{reason} {advice}", follow=follow)
 
     def _asked(self, store: State) -> Asked | None:

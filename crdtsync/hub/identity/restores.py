@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Any
 
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
-from crdtsync.hub.store.state import Rows, State
+from crdtsync.hub.store.state import Rows
 
 log = logging.getLogger("crdtsync.hub")
 
@@ -73,7 +72,7 @@ def verify_at_once(
         if _is_verified(pipeline, flow):
             hides_writes = bool(state_time) and flow.inbound
             verifications.note_gap(store, flow.name, kind, reason, at_takeover=hides_writes, state_time=state_time)
-        elif flow.inbound and kind != "restored" and _backfill_of(store, flow) is not None:
+        elif flow.inbound and kind != "restored" and store.rows.get(state.BACKFILLS + flow.name) is not None:
             queues.put(store, queues.inbox(flow.system), {"backfill": flow.name})
 
 
@@ -81,11 +80,6 @@ def _is_verified(pipeline: Pipeline, flow: Flow) -> bool:
     fingerprint = pipeline.routes[flow.name].fingerprint
     has_report = verifications.load_report(pipeline.state, flow.name, fingerprint) is not None
     return has_report and flow.verify
-
-
-def _backfill_of(store: State, flow: Flow) -> dict[str, Any] | None:
-    row: dict[str, Any] | None = store.rows.get(state.BACKFILLS + flow.name)
-    return row
 
 
 def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], bool]) -> None:
@@ -104,7 +98,7 @@ def release(pipeline: Pipeline, system: str, has_read_until: Callable[[float], b
 
 
 def _is_read_again(pipeline: Pipeline, flow: Flow, since: float) -> bool:
-    backfill = _backfill_of(pipeline.state, flow)
+    backfill = pipeline.state.rows.get(state.BACKFILLS + flow.name)
     if backfill is not None and backfill["finished"] is None:
         return False
     if _is_verified(pipeline, flow):

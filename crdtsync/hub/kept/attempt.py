@@ -29,11 +29,12 @@ from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.kept import pages
 from crdtsync.hub.kept.jobs import Job, Outcome
 from crdtsync.hub.kept.pages import Cascaded, Page, Row
-from crdtsync.hub.kept.records import has_values, published, wanted_data, writers_by_table
+from crdtsync.hub.kept.records import has_values, wanted_data, writers_by_table
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.logs import dead_letters, queues
 from crdtsync.hub.logs.undo_log import Skipped
 from crdtsync.hub.records.merged import Published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import codec, state
 
@@ -91,7 +92,7 @@ class Attempt:
         self.returned = coming - self._refused
 
     def _with_present(self, flow: Flow, rows: Sequence[Row]) -> Iterable[tuple[Row, Published, WholeRow | None]]:
-        records = published(self._store, flow.entity, [row.key for row in rows])
+        records = load_published(self._store, flow.entity, [row.key for row in rows])
         found = self._connector.look_up(flow, [Write(row.key, row.key_data, {}, {}) for row in rows]) if rows else []
         return zip(rows, records, found, strict=True)
 

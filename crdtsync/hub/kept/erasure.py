@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.kept import pages
 from crdtsync.hub.kept.pages import Cascaded, Name, Page, Parts, Row
-from crdtsync.hub.kept.records import published
 from crdtsync.hub.logs import change_starts
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.store import codec
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
@@ -42,7 +42,7 @@ def purge_new_page(store: State, cipher: Cipher | None, lock: FairLock, name: Na
         return
 
     def is_erased(entity: str, key: str) -> bool:
-        return entity in with_erasures and published(store, entity, [key])[0].erased
+        return entity in with_erasures and load_published(store, entity, [key])[0].erased
 
     with lock:
         if (present := pages.load(store, name)) is not None:

@@ -14,8 +14,8 @@ import msgspec
 import zstandard
 from msgspec import Struct
 
-from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.gate.policy import Cause
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.store import codec
 from crdtsync.hub.store.pieces import Pieces, Reference
 from crdtsync.hub.store.pii import Cipher, is_sealed
@@ -161,7 +161,7 @@ def add(store: State, table: str, page: Page, in_pieces: int) -> Name:
 
 def rewrite(store: State, name: Name, old: Page, new: Page) -> None:
     store.logs.put(f"{PAGES}{name}", new)
-    remove_pieces(store, [*old.rows, *old.cascades])
+    _remove_pieces(store, old)
 
 
 def names(store: State, table: str = "") -> Iterator[Name]:
@@ -190,8 +190,8 @@ def note_returned(store: State, name: Name, keys: Collection[str]) -> None:
         store.logs.put(f"{RETURNED}{name}", sorted(returned(store, name).union(keys)))
 
 
-def remove_pieces(store: State, parts: Iterable[Any]) -> None:
-    for reference in filter(None, map(Reference.parse, parts)):
+def _remove_pieces(store: State, page: Page) -> None:
+    for reference in filter(None, map(Reference.parse, [*page.rows, *page.cascades])):
         Pieces(store.logs).remove(reference)
 
 
@@ -209,4 +209,4 @@ def remove(store: State, unwanted: Sequence[Name]) -> None:
     large = [page for _, page in load_all(store, (name for name in unwanted if name.size > INLINE_BYTES // 2))]
     store.logs.delete_all(f"{prefix}{name}" for name in unwanted for prefix in (PAGES, RETURNED))
     for page in large:
-        remove_pieces(store, [*page.rows, *page.cascades])
+        _remove_pieces(store, page)

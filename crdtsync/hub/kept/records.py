@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from crdtsync.hub.config.routes import Route
@@ -10,19 +10,12 @@ from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.gate.claims import table_id
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.store import state
-from crdtsync.hub.store.state import State
 
 
 def writers_by_table(all_routes: Mapping[str, Route], system: str) -> dict[str, Route]:
     """By `table_id`, the flows that keep rows of a system up to date."""
     routes = (route for route in all_routes.values() if route.flow.system == system and route.flow.outbound)
     return {table_id(each.flow): each for each in routes if each.flow.deliver == "state" and not each.flow.dry_run}
-
-
-def published(store: State, entity: str, keys: Sequence[str]) -> list[Published]:
-    return list(map(read_published, store.rows.packed(state.merged_prefix(entity), keys)))
 
 
 def wanted_data(route: Route | None, record: Published) -> dict[str, Any] | None:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import logging
-from contextlib import closing
 
 from msgspec.structs import replace
 
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import why_writes_wait
 from crdtsync.hub.kept import jobs, pages
@@ -29,8 +28,8 @@ PATIENCE_SECONDS = 30  # for which a job leaves a restored record to a flow that
 
 def restorers(pipeline: Pipeline, context: WorkerContext, system: str) -> list[Worker]:
     """One, if the system can take rows back.  Its flows may have been turned round since they destroyed them."""
-    with closing(new_connector(pipeline.config, system)) as connector:
-        return [Restorer(pipeline, context, system).worker] if connector.flows and connector.can("put_back") else []
+    is_needed = pipeline.config.whole.flows_of(system) and connector_can(pipeline.config, system, "put_back")
+    return [Restorer(pipeline, context, system).worker] if is_needed else []
 
 
 class Restorer:

@@ -18,7 +18,7 @@ from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import REDELIVERIES, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
@@ -215,7 +215,7 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
         raise Rejected(f"A key is text of 1 to {state.KEY_BYTES_MAX} bytes.")
 
     def merged() -> Published:
-        return read_published(store.rows.packed(state.merged_prefix(entity), [key])[0])
+        return load_published(store, entity, [key])[0]
 
     before = merged().version
     if not (before or unknown or any(views.dead_letters(store, entity=entity, key=key))):

@@ -7,7 +7,6 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from itertools import chain
-from typing import Any
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
@@ -21,9 +20,8 @@ from crdtsync.hub.identity.checks import identify
 from crdtsync.hub.ids.checks import problems as id_problems
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.leases.settings import coordinator_for
+from crdtsync.hub.operations.reading import Row
 from crdtsync.hub.spec import HubConfig
-
-Row = dict[str, Any]
 
 
 def check(

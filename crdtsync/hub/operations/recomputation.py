@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from crdtsync.errors import QueryError
 from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.core.pages import Invalid
-from crdtsync.hub.derived.records import KEY_RULE, is_valid_key
-from crdtsync.hub.derived.sources import LogLost, Source, keys_under
+from crdtsync.hub.derived.records import KEY_RULE, Values, is_valid_key
+from crdtsync.hub.derived.sources import LogLost, Source, stored_keys
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge.service_edits import comparable
 from crdtsync.hub.operations.description import describe
@@ -17,13 +16,11 @@ from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.sides import Difference
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import Entity
-from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 from crdtsync.query.views.view import Step, View
 
-Values = dict[str, Any]
 Differences = dict[str, list[Difference]]  # by key
 
 
@@ -48,9 +45,8 @@ class Recomputation:
                 for store in self._stores_of(table):
                     for page in Source(store, table, columns).listing():
                         view.apply(table, page)
-            for prefix in (state.merged_prefix(self._entity), f"{self._entity}:"):
-                for keys in keys_under(self._store, prefix):
-                    view.adopt(keys)
+            for keys in stored_keys(self._store, self._entity):
+                view.adopt(keys)
             while (step := view.step()) is not None:
                 self.read += sum(row is not None for row in step.rows.values())
                 yield self._compare(step)
@@ -67,11 +63,11 @@ class Recomputation:
         found = {partition: [Difference("invalid", found=problem)] for partition, problem in step.problems.items()}
         keys = list(filter(is_valid_key, step.rows))
         found |= {key: [Difference("invalid", found=KEY_RULE)] for key in step.rows.keys() - keys if step.rows[key]}
-        rows = self._store.rows.packed(state.merged_prefix(self._entity), keys)
+        records = load_published(self._store, self._entity, keys)
         maps = self._store.maps([f"{self._entity}:{key}" for key in keys])
         self._rewritten.update(self._own.changed_keys())
-        for key, row, stored in zip(keys, rows, maps, strict=True):
-            differences = self._differences(key, step.rows[key], read_published(row), stored)
+        for key, record, stored in zip(keys, records, maps, strict=True):
+            differences = self._differences(key, step.rows[key], record, stored)
             if differences and key not in self._rewritten:
                 found[key] = differences
         return found

@@ -22,7 +22,7 @@ from crdtsync.hub.core.pages import Invalid, chunks
 from crdtsync.hub.gate import cascades
 from crdtsync.hub.gate.claims import Claims
 from crdtsync.hub.gate.policy import Harm, judge
-from crdtsync.hub.identity.checks import doubt
+from crdtsync.hub.identity.checks import require_known
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.logs import queues, verifications
 from crdtsync.hub.mapping.sameness import same
@@ -104,8 +104,7 @@ class Reconciler:
         """A failure of the system ends the block, and goes into the outcome."""
         try:
             with closing(connect(self._config, side.flow.system, self._store)) as connector:
-                if reason := doubt(self._store, connector):
-                    raise Unavailable(reason)
+                require_known(self._store, connector)
                 yield connector
         except NotImplementedError as error:
             outcome.row["skipped"] = str(error) or f"{side.flow.system} cannot list its records for this flow."
@@ -233,9 +232,8 @@ class Reconciler:
             reason, advice = "The hub's own verification is judging them.", DECIDE
         else:
             reached = cascades.in_other_systems(self._config, store, self._routes, side.route, keys)
-            doubt_about = comparison.doubt_about_absence() if vanished else ""
-            harm = Harm("reconcile", comparison.read + len(vanished), len(keys), doubt=doubt_about)
-            harm = dataclasses.replace(harm, cascaded=sum(each.rows for each in reached))
+            doubt, cascaded = comparison.doubt_about_absence() if vanished else "", sum(each.rows for each in reached)
+            harm = Harm("reconcile", comparison.read + len(vanished), len(keys), cascaded, doubt=doubt)
             vouched = 0 if max_deletes == MAX_DELETES else max_deletes
             reason = judge(flow, dataclasses.replace(harm, vouched=vouched)).reason
             advice = DECIDE if report is not None else _advice_without_verification(flow, harm)
@@ -250,8 +248,8 @@ class Reconciler:
         if events:
             marks: Row = {"current": True, "id": "", "correlation": "reconcile"}
             events = [dataclasses.replace(e, resource=side.flow.resource or e.resource, **marks) for e in events]
-            entities = {flow.entity for flow in self._config.flows_of(side.flow.system)}
-            personal = any(field.pii for name in entities for field in self._config.entities[name].fields.values())
+            flows = self._config.flows_of(side.flow.system)
+            personal = any(self._config.entities[flow.entity].has_personal_fields for flow in flows)
             # As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.
             queues.put_events(
                 self._store, side.flow.system, [queues.pack_event(event) for event in events],

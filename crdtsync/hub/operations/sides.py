@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from datetime import date, datetime
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -19,19 +22,20 @@ from crdtsync.hub.kit.spelling import originals
 from crdtsync.hub.links.edit import EXISTS, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
-from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
-from crdtsync.hub.operations.stamps import stamped
+from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same, seconds_of
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import Creation, Settled
 from crdtsync.hub.records.spellings import Spellings
-from crdtsync.hub.records.stored import is_settled, read_published
+from crdtsync.hub.records.stored import is_settled, load_published, read_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.state import State
 
 Records = list[tuple[str, Event]]  # a system's, with their keys
+NOW_SECONDS = 120  # a time this close to the present was taken from the clock
+ZONES_SECONDS = 15 * 3600  # and one without a time zone may be local
 
 
 class Difference(NamedTuple):
@@ -126,8 +130,7 @@ class Side:
 
     def existing(self, store: State, keys: list[str]) -> list[str]:
         """The keys without those of deleted records, which have a row but no values."""
-        rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
-        records = map(read_published, rows)
+        records = load_published(store, self.flow.entity, keys)
         return [key for key, record in zip(keys, records, strict=True) if record.exists or record.values]
 
     def not_plainly_equal(self, store: State, records: Records) -> Records:
@@ -269,6 +272,30 @@ class DocumentSide(Side):
         return key in self._missed or super().is_news(key, event, link)
 
 
+def stamped(output: dict[str, Any], again: Callable[[], dict[str, Any] | None], given: Iterable[Any]) -> set[str]:
+    """The fields of a transform's `output` that it sets on every call, such as a `synced_at`.  They cannot be compared.
+
+    `again` calls it once more, and `given` is what it got.
+    """
+    second, inputs = again() or {}, list(given)
+    return {
+        name for name, value in output.items() if second.get(name) != value or (_is_now(value) and value not in inputs)
+    }
+
+
+def _is_now(value: Any) -> bool:
+    now = time.time()
+    if isinstance(value, int | float):
+        return any(abs(value / per_second - now) < NOW_SECONDS for per_second in (1, 1e3))
+    if (seconds := seconds_of(value)) is None:
+        return False
+    is_day = len(value) <= len("2026-01-31") if isinstance(value, str) else not isinstance(value, datetime)
+    if is_day and isinstance(value, str | date):
+        return -ZONES_SECONDS < now - seconds < 86_400 + ZONES_SECONDS
+    quarter_hours = round((seconds - now) / 900)
+    return abs(seconds - now) < ZONES_SECONDS and abs(seconds - now - 900 * quarter_hours) < NOW_SECONDS
+
+
 def _is_stamped(mapper: ElementMapper, event: Event) -> bool:
     """Whether a transform adds the present time to the elements, which would then always differ."""
     elements = mapper.elements(event.data).found if mapper.flow.transform else []
@@ -284,14 +311,13 @@ class Target(Side):
         unknown = [key for key, row in zip(keys, store.rows.packed(prefix, keys), strict=True) if row is None]
         single = self.flow.key_paths[0] if len(self.flow.key_paths) == 1 else ""
         pairs = [(key, each) for key in unknown for each in originals(key, keys[key].data.get(single))]
-        rows = store.rows.packed(prefix, [original for _, original in pairs])
-        found = {key: original for (key, original), row in zip(pairs, rows, strict=True) if read_published(row).exists}
+        merged = load_published(store, self.flow.entity, [original for _, original in pairs])
+        found = {key: original for (key, original), each in zip(pairs, merged, strict=True) if each.exists}
         return super().located(store, [(found.get(key, key), event) for key, event in records] if found else records)
 
     def states(self, store: State, keys: list[str]) -> list[tuple[Merged, Link]]:
         """As flows that only write see them."""
-        rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
-        return [(Merged(*astuple(read_published(row))), Link()) for row in rows]
+        return [(Merged(*astuple(each)), Link()) for each in load_published(store, self.flow.entity, keys)]
 
     def not_plainly_equal(self, store: State, records: Records) -> Records:
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), [key for key, _ in records])

@@ -193,7 +193,7 @@ def _add_health(
     asked: dict[str, list[Row]],
     losses: list[Row],
 ) -> None:
-    """Give each flow's row its `verification`, and the reasons for which it is `degraded`.  `losses` are dead letters."""
+    """Give each flow's row its `verification`, and why it is `degraded`.  `losses` are dead letters."""
     specs, latencies = {flow.name: flow for flow in hub.flows}, health.latencies(store)
     workers = {name for beat in beats.values() for name in beat["workers"]}
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}

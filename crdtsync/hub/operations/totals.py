@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -28,14 +28,10 @@ def status(main: Row, partitions: Sequence[Row | str]) -> Row:
         total["warnings"] += [f"Partition {number}: {text}" for text in each["warnings"]]
     for count in ("open_conflicts", "overdue_conflicts", "dead_letters"):
         total[count] += sum(each[count] for each in known)
-    conflicts: dict[str, int] = defaultdict(int, main["conflicts_by_entity"])
-    letters: dict[str, int] = defaultdict(int)
-    flows = defaultdict(list)
+    conflicts, letters, flows = Counter[str](main["conflicts_by_entity"]), Counter[str](), defaultdict(list)
     for each in known:
-        for entity, count in each["conflicts_by_entity"].items():
-            conflicts[entity] += count
-        for row in each["systems"]:
-            letters[row["name"]] += row["dead_letters"]
+        conflicts.update(each["conflicts_by_entity"])
+        letters.update({row["name"]: row["dead_letters"] for row in each["systems"]})
         for row in each["flows"]:
             flows[row["name"], row["direction"]].append(row)
     return total | {

@@ -17,7 +17,6 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import islice
-from typing import Any
 
 from msgspec import to_builtins
 from msgspec.structs import asdict, replace
@@ -31,7 +30,7 @@ from crdtsync.hub.operations import undo_kept
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.history import field_change
-from crdtsync.hub.operations.reading import chunks, instant, is_key, wait_until
+from crdtsync.hub.operations.reading import Row, chunks, instant, is_key, wait_until
 from crdtsync.hub.operations.reversal import Reversal, Rules
 from crdtsync.hub.operations.selection import Selection, checked, entities_of
 from crdtsync.hub.operations.undo_changes import ChangesByRecord
@@ -44,7 +43,6 @@ from crdtsync.hub.spec import STORE
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
-Row = dict[str, Any]
 PART_STEPS = 100  # records and movements that the hub handles at a time, under its lock
 PART_BYTES = 200_000
 ROWS_SECONDS = 5  # for which `execute` awaits the kept rows of restored records, which depend on their flows

@@ -10,9 +10,9 @@ from crdtsync.hub.gate.claims import table_id
 from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.kept import jobs, pages
 from crdtsync.hub.kept.pages import Entry, Name, Page
-from crdtsync.hub.kept.records import published
 from crdtsync.hub.operations.description import Description
 from crdtsync.hub.operations.selection import Selection
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.store.state import State
 
 # A record's row can have been kept several times.  Its last deletion counts, since the row was there until then, and
@@ -35,18 +35,14 @@ def selected(store: State, selection: Selection) -> Iterator[tuple[Name, Page, l
     if selection.fields or selection.transaction or selection.correlation or (id and not is_id(id)):
         return
     names = (name for name in pages.names(store) if id or not name.follows)
-    in_period = sorted((name for name in names if selection.since <= name.time <= selection.until), key=_stamp)
-    for name, page in pages.load_all(store, in_period):
+    in_period = (name for name in names if selection.since <= name.time <= selection.until)
+    for name, page in pages.load_all(store, sorted(in_period, key=lambda name: name.stamp)):
         if id in ("", page.id) and selection.system in ("", page.system) and selection.entity in ("", page.entity):
             yield name, page, [entry for entry in page.entries if selection.key in ("", entry.key)]
 
 
 def is_id(text: str) -> bool:
     return text.startswith(pages.ID_PREFIX)
-
-
-def _stamp(name: Name) -> str:
-    return name.stamp
 
 
 class KeptRows:
@@ -71,7 +67,7 @@ class KeptRows:
                 continue
             self.selected, self.as_of = self.selected + len(entries), max(self.as_of, name.time)
             returned = pages.returned(self._store, name)
-            records = published(self._store, page.entity, [entry.key for entry in entries])
+            records = load_published(self._store, page.entity, [entry.key for entry in entries])
             for entry, record in zip(entries, records, strict=True):
                 if entry.key in returned:
                     skip(page.entity, entry.key, "", "already undone")

@@ -2,29 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from datetime import UTC, datetime
-from typing import Any
 
+from crdtsync import errors
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
+from crdtsync.hub.config.derived import definition_of
 from crdtsync.hub.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.operations import views
-from crdtsync.hub.operations.derivation import derived_from
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record
-from crdtsync.hub.operations.reading import instant, is_key, shown
+from crdtsync.hub.operations.reading import Row, instant, is_key, shown
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spec import QUERY, STORE, Field, location_field
+from crdtsync.hub.spec import QUERY, STORE, Entity, Field, location_field
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import LinkInfo, State
 
-Row = dict[str, Any]
+KEYS_SHOWN = 20
 
 
 def why(store: State, name: str) -> Row:
@@ -89,6 +89,30 @@ def locate(work: Work, hub: Description, name: str) -> Record:
     if len(found) > 1:
         raise Rejected(f"Several records have this key: {', '.join(record.name for record in found)}. Name one.")
     return found[0]
+
+
+def derived_from(store: State, entity: Entity, key: str, partitioned: Container[str]) -> list[Row]:
+    """For each place at which the query names a table: `entity`, the first `keys`, whether there are `more`, `error`.
+
+    These are the records that its joins lead to now, including those that a further condition leaves out.  A
+    query covers one bucket, so it cannot follow a join through a `partitioned` entity.
+    """
+    definition, found = definition_of(entity), []
+    parts = definition.partition_parts(key)
+    for use in definition.uses if parts else ():
+        keys, problem = [], ""
+        if divided := [each.table for each in (*use.path(), definition.root) if each.table in partitioned]:
+            problem = f"Its records are not listed, since {divided[0]} has partitions."
+        else:
+            try:
+                rows = store.bucket.sql(f"{definition.linked_rows(use)} limit {KEYS_SHOWN + 1}", parts)
+                keys = [row["_key"] for row in rows]
+            except (errors.QueryError, errors.QueryTimeout, errors.Denied) as error:
+                problem = error.message
+        row = {"entity": use.table, "keys": keys[:KEYS_SHOWN], "more": len(keys) > KEYS_SHOWN, "error": problem}
+        if row not in found:
+            found.append(row)
+    return found
 
 
 def _source(merged: Merged, name: str) -> tuple[str, float | None]:

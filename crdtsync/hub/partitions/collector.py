@@ -21,7 +21,7 @@ from crdtsync.hub.partitions.divider import DividedPage
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.fetchers import DividedStream, outlet_name
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
-from crdtsync.hub.partitions.portions import Order, Portion
+from crdtsync.hub.partitions.parcels import Order, Portion
 from crdtsync.hub.partitions.remote import Outlet
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.tasks.worker import Worker

@@ -21,8 +21,8 @@ from typing import Any, Literal
 from crdtsync.hub.connector import Gap, Page, Unavailable
 from crdtsync.hub.partitions.divider import Divider
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.partitions.inlet import Receiver
 from crdtsync.hub.partitions.parcels import Parcel
+from crdtsync.hub.partitions.remote import Receiver
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import State

@@ -25,8 +25,7 @@ class Divider:
 
     def __init__(self, config: HubConfig, system: str, cipher: Cipher | None) -> None:
         """`config` is the main hub's part of the file."""
-        file = config.file
-        assert file is not None
+        file = config.whole
         routes = compile_routes(file, cipher)
         self._splitters = {
             flow.resource: Splitter(routes[flow.name].mapper, file.entities[flow.entity].partitions)

@@ -7,11 +7,11 @@ from contextlib import AbstractContextManager, closing, contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.partitions import remote
 from crdtsync.hub.partitions.cuts import Cuts
 from crdtsync.hub.partitions.fetchers import Fetchers
-from crdtsync.hub.partitions.inlet import WAIT_SECONDS, Inlet, Receiver
-from crdtsync.hub.partitions.remote import Address, Line, Outlet, RemoteInlet, RemoteOutlet, RemoteSeat, Terminal
-from crdtsync.hub.partitions.seat import Participant, Seat
+from crdtsync.hub.partitions.inlet import WAIT_SECONDS, Inlet
+from crdtsync.hub.partitions.seat import Seat
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import codec, state
 
@@ -33,7 +33,7 @@ class Exchange:
     def __init__(self, node: Node, config: HubConfig) -> None:
         self._node, self._bucket, self.cuts = node, config.hub.bucket, Cuts()
         self._name, self._timeout = f"hub/{config.hub.bucket}/exchange", config.hub.failover_after + WAIT_SECONDS
-        self._terminals: dict[Address, Terminal] = {}
+        self._terminals: dict[remote.Address, remote.Terminal] = {}
         self.fetchers = Fetchers()
         self._answering = node.answer(self._name, self._answer)
 
@@ -46,16 +46,16 @@ class Exchange:
     def serving(self, partition: int, system: str, served: Inlet | Seat) -> Iterator[None]:
         """It is closed at the end."""
         address = ("inlet" if isinstance(served, Inlet) else "seat", partition, system)
-        with self._reachable(address, Terminal(served)), closing(served):
+        with self._reachable(address, served), closing(served):
             yield
 
-    def serving_outlet(self, partition: int, name: str, outlet: Outlet) -> AbstractContextManager[None]:
+    def serving_outlet(self, partition: int, name: str, outlet: remote.Outlet) -> AbstractContextManager[None]:
         """Each thread that reads needs a `name` of its own."""
-        return self._reachable(("outlet", partition, name), Terminal(outlet))
+        return self._reachable(("outlet", partition, name), outlet)
 
     @contextmanager
-    def _reachable(self, address: Address, terminal: Terminal) -> Iterator[None]:
-        self._terminals[address] = terminal
+    def _reachable(self, address: remote.Address, served: Inlet | Seat | remote.Outlet) -> Iterator[None]:
+        terminal = self._terminals[address] = remote.Terminal(served)
         try:
             yield
         finally:
@@ -73,24 +73,24 @@ class Exchange:
 
     # -- for the main hub
 
-    def attach(self, partition: int, system: str, session: str) -> tuple[Receiver, tuple[int, Any]]:
+    def attach(self, partition: int, system: str, session: str) -> tuple[remote.Receiver, tuple[int, Any]]:
         """The inlet of the node that runs a partition, and the result of its `attach`.  Raises Unavailable."""
-        return self._find(("inlet", partition, system), RemoteInlet, lambda inlet: inlet.attach(session))
+        return self._find(("inlet", partition, system), remote.RemoteInlet, lambda inlet: inlet.attach(session))
 
-    def find_seat(self, partition: int, system: str) -> tuple[Participant, dict[str, bool] | None]:
+    def find_seat(self, partition: int, system: str) -> tuple[remote.Participant, dict[str, bool] | None]:
         """Likewise its seat, and the result of `ready`."""
-        return self._find(("seat", partition, system), RemoteSeat, lambda seat: seat.ready())
+        return self._find(("seat", partition, system), remote.RemoteSeat, lambda seat: seat.ready())
 
-    def find_outlet(self, partition: int, name: str, question: list[Any]) -> tuple[Outlet, list[Any] | None]:
+    def find_outlet(self, partition: int, name: str, question: list[Any]) -> tuple[remote.Outlet, list[Any] | None]:
         """Likewise an outlet, and its answer."""
-        return self._find(("outlet", partition, name), RemoteOutlet, lambda outlet: outlet.read(question))
+        return self._find(("outlet", partition, name), remote.RemoteOutlet, lambda outlet: outlet.read(question))
 
-    def _find(self, address: Address, remote: Callable[[Line], Any], greet: Callable[[Any], T]) -> tuple[Any, T]:
+    def _find(self, address: remote.Address, line: type[remote.Line], greet: Callable[[Any], T]) -> tuple[Any, T]:
         if (terminal := self._terminals.get(address)) is not None:
             return terminal.served, greet(terminal.served)
         reasons = []
         for member in reachable_holders(self._node, state.partition_bucket(self._bucket, address[1])):
-            found = remote(Line(self._node, member, self._name, address, self._timeout))
+            found = line(self._node, member, self._name, address, self._timeout)
             try:
                 return found, greet(found)
             except Unavailable as error:

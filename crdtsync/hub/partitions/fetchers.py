@@ -20,7 +20,7 @@ from crdtsync.hub.kit.connector_faults import check_page
 from crdtsync.hub.partitions.divider import DividedPage, Divider
 from crdtsync.hub.partitions.inlet import WAIT_SECONDS
 from crdtsync.hub.partitions.layout import main_part
-from crdtsync.hub.partitions.portions import Order, Portion
+from crdtsync.hub.partitions.parcels import Order, Portion
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
@@ -46,8 +46,7 @@ class DividedStream:
 
     def __init__(self, config: HubConfig, system: str, cipher: Cipher | None) -> None:
         """`config` is any hub's part of the file."""
-        assert config.file is not None
-        main = main_part(config.file)
+        main = main_part(config.whole)
         self.divider, self._connector = Divider(main, system, cipher), new_connector(main, system)
         stream = self._connector.shared_stream() if isinstance(self._connector, SharesStream) else None
         assert stream is not None

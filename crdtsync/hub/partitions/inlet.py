@@ -4,28 +4,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.partitions.parcels import Parcel
 
 WAIT_SECONDS = 1.0  # the longest wait of one call, so that a slow page does not look like a dead node
-
-
-class Receiver(Protocol):
-    """An inlet as the main hub sees it.  All methods raise Unavailable."""
-
-    def attach(self, session: str) -> tuple[int, Any]:
-        """Begin a connection of the stream, which ends any other.
-
-        Returns the serial of the last stored parcel, and the version of the last event that may be stored.
-        """
-
-    def offer(self, session: str, parcel: Parcel) -> bool:
-        """Hand over the next parcel, and `wait` for it."""
-
-    def wait(self, session: str) -> bool:
-        """Whether the last parcel is stored, after at most WAIT_SECONDS."""
 
 
 class Offer(NamedTuple):
@@ -34,7 +18,7 @@ class Offer(NamedTuple):
 
 
 class Inlet:
-    """The partition's thread calls `take`, and then `finish`."""
+    """The partition's thread calls `take`, and then `finish`.  The methods for the main hub raise Unavailable."""
 
     def __init__(self, progress: Callable[[], tuple[int, Any]]) -> None:
         """`progress` gives the result of `attach`."""
@@ -47,6 +31,10 @@ class Inlet:
     # -- for the main hub
 
     def attach(self, session: str) -> tuple[int, Any]:
+        """Begin a connection of the stream, which ends any other.
+
+        Returns the serial of the last stored parcel, and the version of the last event that may be stored.
+        """
         with self._changed:
             if not self._is_taken:
                 self._offer = None
@@ -57,6 +45,7 @@ class Inlet:
             return self._progress()
 
     def offer(self, session: str, parcel: Parcel) -> bool:
+        """Hand over the next parcel, and `wait` for it."""
         with self._changed:
             self._check(session)
             self._offer = Offer(session, parcel)
@@ -64,6 +53,7 @@ class Inlet:
         return self.wait(session)
 
     def wait(self, session: str) -> bool:
+        """Whether the last parcel is stored, after at most WAIT_SECONDS."""
         with self._changed:
             self._changed.wait_for(lambda: self._offer is None or self._is_closed, WAIT_SECONDS)
             self._check(session)

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from contextlib import closing
 
 from msgspec.structs import replace
 
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.kit.shares import Share, partition_of
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
@@ -101,22 +100,17 @@ def partitioned_readers(config: HubConfig, system: str) -> list[Flow]:
 
 def personal_resources(config: HubConfig, system: str) -> set[str]:
     """The resources of those `partitioned_readers` whose entities have personal data."""
-    entities = (config.file or config).entities
+    entities = config.whole.entities
     return {flow.resource for flow in partitioned_readers(config, system) if entities[flow.entity].has_personal_fields}
 
 
 def joint_flows(config: HubConfig, system: str) -> list[Flow]:
     """The flows into a system that all partitions write in one transaction.  `config` is any hub's part."""
-    if (file := config.file) is None or not has_transactions(file, system):
+    if (file := config.file) is None or not connector_can(file, system, "transaction"):
         return []
     readers = (flow for flow in file.flows if flow.inbound and file.entities[flow.entity].is_partitioned)
-    entities = {flow.entity for flow in readers if has_transactions(file, flow.system)}
+    entities = {flow.entity for flow in readers if connector_can(file, flow.system, "transaction")}
     writers = [flow for flow in file.flows_of(system) if flow.outbound and flow.entity in entities and flow.atomic]
     return [
         flow for flow in writers if flow.deliver == "state" and not (flow.dry_run or flow.rate or flow.tier == "batch")
     ]
-
-
-def has_transactions(config: HubConfig, system: str) -> bool:
-    with closing(new_connector(config, system)) as connector:
-        return connector.can("transaction")

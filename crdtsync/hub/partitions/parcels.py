@@ -1,14 +1,16 @@
-"""A partition's part of a page of a stream, and its form between processes."""
+"""The parts of a stream that pass between processes: parcels to the partitions, and portions from the fetchers."""
 
 from __future__ import annotations
 
 import dataclasses
 import time
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Backlog, Event, Gap, Page
+from crdtsync.hub.connectors.shared_streams import Places
 from crdtsync.hub.kit.packed import event_from_row, event_row
+from crdtsync.hub.partitions.divider import DividedPage
 from crdtsync.hub.store import codec
 
 UNPACKABLE = (TypeError, ValueError, RecursionError)  # what `codec.pack` raises
@@ -17,6 +19,8 @@ JOINED_EVENTS_MAX = 4000  # in a parcel that is joined from several
 
 @dataclass(slots=True)
 class Parcel:
+    """A partition's part of a page."""
+
     page: Page
     serial: int  # of the last parcel with events or gaps that the partition has got, this one included
     read_until: float | None  # every change that the system made before this time is in it, or in an earlier one
@@ -66,6 +70,51 @@ class Parcel:
             unfinished=row["unfinished"],
         )
         return Parcel(page, row["serial"], None if row["age"] is None else time.time() - row["age"])
+
+
+class Order(NamedTuple):
+    """For the next portion.  With a new `epoch`, the fetcher starts again from `stored`."""
+
+    epoch: int
+    stored: Places
+
+
+@dataclass(slots=True)
+class Portion:
+    """One page of one fetcher.  It may be applied only where the hub stands at `before`."""
+
+    page: DividedPage  # without a position
+    epoch: int
+    before: Places  # of the shards in which it moves; None for one that is new
+    after: Places  # of the same; None for one that is gone
+    shards: dict[str, bool]  # see `SharedStream.shards`
+
+    def packed(self) -> bytes:
+        parts = [self.page.events, *self.page.shares]
+        try:
+            return self._packed_with(parts)
+        except UNPACKABLE:
+            parcels = (Parcel(Page(events), 0, None).without_unpackable_values() for events in parts)
+            return self._packed_with([parcel.page.events for parcel in parcels])
+
+    def _packed_with(self, parts: list[list[Event]]) -> bytes:
+        rows = [list(map(_row_with_packed_data, events)) for events in parts]
+        gaps = [dataclasses.astuple(gap) for gap in self.page.gaps]
+        backlog = self.page.backlog and dataclasses.astuple(self.page.backlog)
+        return codec.pack([rows, gaps, backlog, self.epoch, self.before, self.after, self.shards])
+
+    @staticmethod
+    def unpacked(packed: bytes) -> Portion:
+        rows, gaps, backlog, *rest = codec.unpack(packed)
+        own, *shares = (list(map(event_from_row, part)) for part in rows)
+        page = DividedPage(own, gaps=[Gap(*gap) for gap in gaps], backlog=backlog and Backlog(*backlog), shares=shares)
+        return Portion(page, *rest)
+
+
+def _row_with_packed_data(event: Event) -> list[Any]:
+    """So the main hub passes the data on without decoding it."""
+    resource, data, *rest = event_row(event)
+    return [resource, data if type(data) is bytes else codec.pack(data), *rest]
 
 
 def _packable(event: Event) -> Event:

@@ -98,21 +98,15 @@ class Terminal:
         return self.served.read(message)
 
 
-class RemoteOutlet:
-    def __init__(self, line: Line) -> None:
-        self._line = line
-
+class RemoteOutlet(Line):
     def read(self, question: list[Any]) -> list[Any] | None:
-        answer: list[Any] | None = self._line.call(*question)
+        answer: list[Any] | None = self.call(*question)
         return answer
 
 
-class RemoteInlet:
-    def __init__(self, line: Line) -> None:
-        self._line = line
-
+class RemoteInlet(Line):
     def attach(self, session: str) -> tuple[int, Any]:
-        serial, version = self._line.call("attach", session)
+        serial, version = self.call("attach", session)
         return serial, version
 
     def offer(self, session: str, parcel: Parcel) -> bool:
@@ -120,10 +114,10 @@ class RemoteInlet:
             message = codec.pack(["offer", session, parcel.as_row()])
         except UNPACKABLE:
             message = codec.pack(["offer", session, parcel.without_unpackable_values().as_row()])
-        return bool(self._line.call_packed(message))
+        return bool(self.call_packed(message))
 
     def wait(self, session: str) -> bool:
-        return bool(self._line.call("wait", session))
+        return bool(self.call("wait", session))
 
 
 def _use_inlet(inlet: Any, verb: str, session: str, parcel: Any = None) -> Any:
@@ -132,23 +126,24 @@ def _use_inlet(inlet: Any, verb: str, session: str, parcel: Any = None) -> Any:
     return inlet.attach(session) if verb == "attach" else inlet.wait(session)
 
 
-class RemoteSeat:
-    def __init__(self, line: Line) -> None:
-        self._line = line
-
+class RemoteSeat(Line):
     def ready(self) -> dict[str, bool] | None:
-        flows: dict[str, bool] | None = self._line.call("ready")
+        flows: dict[str, bool] | None = self.call("ready")
         return flows
 
     def begin(self, round_id: str, flows: Collection[str]) -> Request:
-        return _request(*self._line.call("begin", round_id, list(flows)))
+        return _request(*self.call("begin", round_id, list(flows)))
 
     def answer(self, round_id: str, results: list[Result] | None) -> Request:
         rows = None if results is None else [_row_of_result(result) for result in results]
-        return _request(*self._line.call("answer", round_id, rows))
+        return _request(*self.call("answer", round_id, rows))
 
     def end(self, round_id: str, outcome: Outcome) -> None:
-        self._line.call("end", round_id, list(outcome))
+        self.call("end", round_id, list(outcome))
+
+
+Receiver = Inlet | RemoteInlet
+Participant = Seat | RemoteSeat
 
 
 def _use_seat(seat: Any, verb: str, round_id: str = "", argument: Any = None) -> Any:

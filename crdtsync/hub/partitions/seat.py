@@ -10,7 +10,7 @@ import queue
 import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.connector import Connector, Result, TransactionRefused, Unavailable, Write
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
@@ -34,21 +34,6 @@ class Outcome(NamedTuple):
 
     kind: Literal["committed", "refused", "failed"]
     reason: str = ""
-
-
-class Participant(Protocol):
-    """A seat as the main hub sees it.  All methods raise Unavailable."""
-
-    def ready(self) -> dict[str, bool] | None:
-        """By flow, whether it may write now.  None if the partition's writer is busy.  It ends any earlier round."""
-
-    def begin(self, round_id: str, flows: Collection[str]) -> Request:
-        """Have these flows deliver all that is due."""
-
-    def answer(self, round_id: str, results: list[Result] | None) -> Request:
-        """The next request.  `results` are those of the last, if that was a write."""
-
-    def end(self, round_id: str, outcome: Outcome) -> None: ...
 
 
 class Round:
@@ -166,9 +151,10 @@ class Seat:
             self._is_closed = True
             self._changed.notify_all()
 
-    # -- for the main hub
+    # -- for the main hub.  These raise Unavailable
 
     def ready(self) -> dict[str, bool] | None:
+        """By flow, whether it may write now.  None if the partition's writer is busy.  It ends any earlier round."""
         with self._changed:
             if self._round is not None:
                 self._end(Outcome("failed", "The main hub has started again."))
@@ -178,6 +164,7 @@ class Seat:
             return self._flows
 
     def begin(self, round_id: str, flows: Collection[str]) -> Request:
+        """Have these flows deliver all that is due."""
         with self._changed:
             if self._flows is None:
                 raise Unavailable("Its writer has stopped.")
@@ -186,6 +173,7 @@ class Seat:
         return self.answer(round_id, None)
 
     def answer(self, round_id: str, results: list[Result] | None) -> Request:
+        """The next request.  `results` are those of the last, if that was a write."""
         if (round := self._round) is None or round.id != round_id:
             raise Unavailable("Its writer has started again.")
         if results is not None:

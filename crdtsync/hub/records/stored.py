@@ -5,6 +5,7 @@ Format 1 has no settled records.  It has a short form for a record that only mir
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec import Struct
@@ -16,6 +17,7 @@ from crdtsync.hub.records import settled
 from crdtsync.hub.records.merged import Merged, Provenance, Published, Winner
 from crdtsync.hub.records.settling import expand
 from crdtsync.hub.store import codec
+from crdtsync.hub.store.state import State, merged_prefix
 from crdtsync.hub.tracing.context import TraceMark
 
 MIRROR_LINK = b"\x94"  # how the row of a `_MirrorLink` starts: a list of four items
@@ -59,6 +61,10 @@ def is_settled(row: bytes) -> bool:
 def read_published(row: bytes | None) -> Published:
     """Quicker than `read_merged`."""
     return Published() if row is None else _decode_published(row.removeprefix(settled.MARK))
+
+
+def load_published(store: State, entity: str, keys: Iterable[str]) -> list[Published]:
+    return list(map(read_published, store.rows.packed(merged_prefix(entity), keys)))
 
 
 def read_version(row: bytes | None) -> int:

@@ -71,7 +71,7 @@ class Watcher:
         is_cheap: bool,
     ) -> None:
         self._pipeline, self._system, self._guard, self._has_read_until = pipeline, system, guard, has_read_until
-        self._flows = [flow for flow in (pipeline.config.file or pipeline.config).flows if flow.system == system]
+        self._flows = pipeline.config.whole.flows_of(system)
         self._outcomes = [(flow.name, *outcome) for flow in self._flows for outcome in CHANGES]
         self._mark_every = MARK_SECONDS if is_cheap else QUOTA_SECONDS
         self._look_every = LOOK_SECONDS if is_cheap else QUOTA_SECONDS

@@ -18,7 +18,7 @@ from crdtsync.hub.kit.shares import Share
 from crdtsync.hub.logs import queues
 from crdtsync.hub.operations.reading import chunks, record_keys
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.runtime import requests
 from crdtsync.hub.runtime.concurrency import Concurrency
 from crdtsync.hub.spec import STORE
@@ -73,8 +73,7 @@ def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | Non
 
 def _outlets(pipeline: Pipeline, context: WorkerContext, exchange: Exchange) -> Iterator[Worker]:
     """A partition has one for each derived entity that reads it."""
-    file = pipeline.config.file
-    assert file is not None
+    file = pipeline.config.whole
     for name in file.entities:
         if pipeline.config.entities.keys() & partitioned_sources(file, name):
             from crdtsync.hub.derived.outlet import serve
@@ -132,11 +131,10 @@ def service_writes(store: State, entity: str, batch: ChangeBatch) -> WrittenAt:
             log.warning("The hub skips %s: its key is longer than %d bytes", change.key, state.KEY_BYTES_MAX)
         elif key and change.type == "map":
             changes[key] = change
-    rows = store.rows.packed(state.merged_prefix(entity), changes)
     return {
         key: change.time_ms / 1000 if change.time_ms and change.time_exact else 0
-        for (key, change), row in zip(changes.items(), rows, strict=True)
-        if read_published(row).values != (change.value or {})
+        for (key, change), merged in zip(changes.items(), load_published(store, entity, changes), strict=True)
+        if merged.values != (change.value or {})
     }
 
 
@@ -153,10 +151,8 @@ def _in_this_partition(pipeline: Pipeline, entity: str, written: WrittenAt) -> W
 
 def _deleted_maps(store: State, entity: str) -> Iterator[str]:
     """The keys of the records that exist, but have no map."""
-    prefix = state.merged_prefix(entity)
-    for row_key in store.bucket.keys(prefix):
-        key = row_key.removeprefix(prefix)
-        if f"{entity}:{key}" not in store.bucket and read_published(store.bucket.lwwregister(row_key).value).exists:
+    for key in record_keys(store, entity):
+        if f"{entity}:{key}" not in store.bucket and load_published(store, entity, [key])[0].exists:
             yield key
 
 

@@ -19,7 +19,8 @@ from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import codec
 from crdtsync.hub.store.state import State
-from crdtsync.hub.tasks.worker import has_record
+from crdtsync.hub.tasks.steps import Steps
+from crdtsync.hub.tasks.worker import Worker, has_record
 
 if TYPE_CHECKING:
     from crdtsync import Node
@@ -48,6 +49,7 @@ OPERATIONS: dict[str, Callable[..., object]] = {
         has_record,
     )
 }
+STRAYS_SECONDS = 1.0  # between two looks for them
 
 
 class Running(Protocol):
@@ -164,3 +166,20 @@ class PartitionHost:
             if self._failures.get(number) != error.message:
                 log.error("Partition %d cannot run on this node. %s", number, error.message)
             self._failures[number] = error.message
+
+
+def look_for_strays(file: HubConfig, worker: Worker) -> Steps[None]:
+    """Warn of records of partitioned entities in the main hub's bucket, where no hub reads them, until they go."""
+    store, warnings = worker.context.store, []
+    for entity in (name for name, each in file.entities.items() if each.is_partitioned):
+        if (name := next(store.bucket.keys(f"{entity}:"), None)) is not None:
+            own_bucket = layout.bucket_of(file, entity, name.removeprefix(f"{entity}:"))
+            warnings.append(
+                f"The hub skips {name} in the bucket {store.name!r}, since {entity} has partitions. Write it to "
+                f"{own_bucket!r}, which crdtsync.hub.bucket_of gives, and delete it here."
+            )
+    if warnings and not worker.details.get("warnings"):
+        log.warning("%s", warnings[0])
+    worker.details["warnings"] = warnings
+    worker.succeeded()
+    yield STRAYS_SECONDS

@@ -57,7 +57,7 @@ def check(pipeline: Pipeline) -> None:
 def _check_partitions(pipeline: Pipeline) -> None:
     """A record stays in the partition that it was stored in."""
     config, store = pipeline.config, pipeline.state
-    file = config if config.file is None or config.partition is not None else config.file
+    file = config.whole if config.partition is None else config
     for name, entity in file.entities.items():
         before = store.rows.get(state.PARTITIONS + name)
         if before is None and entity.is_partitioned and next(store.bucket.keys(state.entity_prefix(name)), None):
@@ -106,7 +106,7 @@ def publish(pipeline: Pipeline) -> None:
     if rows.get(state.FORMAT_KEY) is None:
         rows.put(state.FORMAT_KEY, state.FORMAT)
     published = {"entities": _published_entities(config), "systems": systems, "flows": flows}
-    if config.partition is None and (risky := [message for _, message in risks(config.file or config)]):
+    if config.partition is None and (risky := [message for _, message in risks(config.whole)]):
         published["risks"] = risky
     _note_unread_flows(pipeline)
     rows.put(state.CONFIG, published | _publish_partitions(pipeline))
@@ -120,7 +120,7 @@ def publish(pipeline: Pipeline) -> None:
 
 def _note_unread_flows(pipeline: Pipeline) -> None:
     """A partition that no longer runs cannot `drop_leftovers`, so it gets a gap if its flow returns."""
-    rows, flows = pipeline.state.rows, (pipeline.config.file or pipeline.config).flows
+    rows, flows = pipeline.state.rows, pipeline.config.whole.flows
     read = {flow.name for flow in flows if flow.inbound}
     for flow in rows.get(state.CONFIG, {}).get("partitioned_flows", ()):
         if flow["direction"] != "out" and flow["name"] not in read:
@@ -182,15 +182,15 @@ def drop_leftovers(pipeline: Pipeline) -> None:
     for name, _ in list(store.rows.items(state.DERIVED)):
         if name in pipeline.config.entities and not pipeline.config.entities[name].sql:
             store.rows.delete(state.DERIVED + name)
-    for name, _ in list(store.rows.items(state.BACKFILLS)):
-        if name not in routes or not routes[name].flow.inbound:
-            store.rows.delete(state.BACKFILLS + name)
     verified = {*routes, *(verified_as(entity) for entity in pipeline.config.entities.values() if entity.sql)}
-    for rows, prefix in ((store.rows, state.GAPS), (store.rows, state.VERIFY_REQUESTS), (store.logs, state.VERIFIED)):
-        rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in verified])
-    for name, _ in list(store.rows.items(change_starts.STARTS)):
-        if name not in routes or routes[name].flow.deliver != "changes":
-            store.rows.delete(change_starts.STARTS + name)
+    for rows, prefix, names in (
+        (store.rows, state.BACKFILLS, {name for name, route in routes.items() if route.flow.inbound}),
+        (store.rows, state.GAPS, verified),
+        (store.rows, state.VERIFY_REQUESTS, verified),
+        (store.logs, state.VERIFIED, verified),
+        (store.rows, change_starts.STARTS, {name for name, route in routes.items() if route.flow.deliver == "changes"}),
+    ):
+        rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in names])
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
         if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:
             flow_conflicts.lapse(store, id, "The flow was removed.")

@@ -29,11 +29,10 @@ from crdtsync.hub.outbound.flows import OutboundFlows
 from crdtsync.hub.outbound.ordered.joint import JointWriter
 from crdtsync.hub.partitions import layout
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.partitions.strays import look_for_strays
 from crdtsync.hub.runtime import merging, reconfiguration, upgrade
 from crdtsync.hub.runtime.coordination import coordination_for
 from crdtsync.hub.runtime.identities import expect_witnesses, with_guard
-from crdtsync.hub.runtime.partitions import PartitionHost
+from crdtsync.hub.runtime.partitions import PartitionHost, look_for_strays
 from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state

@@ -13,7 +13,7 @@ from crdtsync.hub.partitions.collector import Collector
 from crdtsync.hub.partitions.divider import DividedPage
 from crdtsync.hub.partitions.fetchers import DividedStream, Fetcher, is_shared
 from crdtsync.hub.partitions.layout import main_part, part_of
-from crdtsync.hub.partitions.portions import Portion
+from crdtsync.hub.partitions.parcels import Portion
 from tests.hub.helpers import flow, until
 
 pytest.importorskip("confluent_kafka")

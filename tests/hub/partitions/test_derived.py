@@ -8,7 +8,7 @@ import pytest
 import crdtsync
 import crdtsync.hub
 from crdtsync.hub.connector import Event, Page
-from crdtsync.hub.derived import feeds, holds
+from crdtsync.hub.derived import holds, outlet
 from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.kit.shares import partition_of
 from crdtsync.hub.operations import actions, status, verify, why
@@ -203,14 +203,14 @@ def test_a_successor_that_is_behind_deletes_nothing(erp, hub, monkeypatch, is_ve
 
 @LONG
 def test_verification_repairs_a_copy_that_has_missed_a_change(erp, hub, monkeypatch):
-    running, read, missed = computed(hub, file()), feeds.Feed.read, []
+    running, read, missed = computed(hub, file()), outlet.Feed.read, []
 
     def read_without_changes(self, *arguments, **options):
         answer = read(self, *arguments, **options)
         missed.extend(answer.changed)
         return answer._replace(changed={})
 
-    monkeypatch.setattr(feeds.Feed, "read", read_without_changes)
+    monkeypatch.setattr(outlet.Feed, "read", read_without_changes)
     erp.put("1", quantity=2)
     erp.delete("2")
     until(lambda: {"1", "2"} <= set(missed))

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from crdtsync.hub.commerce import shops
 from crdtsync.hub.commerce.orders import readers as documents
 from crdtsync.hub.commerce.shops import ACTIONS, ORDER_ID
-from crdtsync.hub.config.ids import Findings, column_of, field_names, holds_rows, is_local, match_fields
+from crdtsync.hub.config.ids import column_of, field_names, holds_rows, is_local, match_fields
 from crdtsync.hub.kit import expressions
-from crdtsync.hub.spec import Flow, HubConfig
+from crdtsync.hub.spec import Findings, Flow, HubConfig
 
 Mistakes = Iterator[tuple[str, str]]  # (key of the flow, message)
 

@@ -9,8 +9,7 @@ are compared with it.  The gate's policy says what would wait.  Neither a system
 | module      | job                                                                    |
 |-------------|------------------------------------------------------------------------|
 | `planner`   | runs the steps, and reports a system that fails                        |
-| `scratch`   | the temporary copy of the hub's state                                  |
-| `previous`  | what the hub had done with each flow before                            |
+| `scratch`   | the temporary copy of the hub's state, and what the hub had done       |
 | `systems`   | a connector that only reads, and has the tables that would be created  |
 | `local_ids` | pairs rows with local ids, without a pair table in the database        |
 | `sources`   | reads the systems, and the edits of services, into the copy            |

@@ -17,8 +17,7 @@ from crdtsync.hub.identity.checks import doubt
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.plan.outcome import Outcome, Question
-from crdtsync.hub.operations.plan.previous import Previous
-from crdtsync.hub.operations.plan.scratch import scratch_copy, states_of
+from crdtsync.hub.operations.plan.scratch import Previous, scratch_copy, states_of
 from crdtsync.hub.operations.plan.sources import Progress, SourceReading, compute_derived, merge_service_edits
 from crdtsync.hub.operations.plan.systems import Systems
 from crdtsync.hub.operations.plan.targets import Messages, OneWayWrites, TwoWayWrites
@@ -119,10 +118,7 @@ class Planner:
 
     def _read(self, routes: list[Route]) -> None:
         sides = [side for side in sides_of(routes) if side.flow.inbound]
-        sides.sort(
-            key=lambda side: not self._config.extension.traits(self._config, side.flow).is_read_first
-        )  # as backfills do
-        for side in sides:
+        for side in sorted(sides, key=lambda side: not side.route.traits.is_read_first):  # as backfills do
             if self._is_planned(side.route):
                 with self._reporting(side.flow.system, side.flow.name):
                     connector = self._systems[side.flow.system]

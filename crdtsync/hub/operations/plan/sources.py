@@ -23,11 +23,11 @@ from crdtsync.hub.merge.flow_conflicts import Kind, open_conflicts_of
 from crdtsync.hub.merge.service_edits import comparable
 from crdtsync.hub.operations.comparison import Comparison, Vanished
 from crdtsync.hub.operations.plan.outcome import Outcome, Question
-from crdtsync.hub.operations.plan.previous import Previous
+from crdtsync.hub.operations.plan.scratch import Previous
 from crdtsync.hub.operations.plan.systems import ReadOnly
 from crdtsync.hub.operations.reading import is_key, record_keys
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.store import state
 
 Progress = Callable[[str, int, int | None], None]  # a flow's name, the rows that were read, and their total if known
@@ -141,10 +141,9 @@ def merge_service_edits(pipeline: Pipeline, entity: str) -> None:
     """Merge what was written to the records through the store's API while no hub ran."""
     store, ledgers = pipeline.state, pipeline.mergers[entity].fields.ledgers
     for keys in chunks(_all_keys(store, entity), 1000):
-        rows = store.rows.packed(state.merged_prefix(entity), keys)
-        edited = []
-        for key, row, stored in zip(keys, rows, store.maps([f"{entity}:{key}" for key in keys]), strict=True):
-            values = {name: value for name, value in read_published(row).values.items() if name not in ledgers}
+        maps, edited = store.maps([f"{entity}:{key}" for key in keys]), []
+        for key, merged, stored in zip(keys, load_published(store, entity, keys), maps, strict=True):
+            values = {name: value for name, value in merged.values.items() if name not in ledgers}
             if stored != values and comparable(stored, values) != values:
                 edited.append(key)
         with pipeline.work() as work:

@@ -18,7 +18,7 @@ from crdtsync.hub.links.edit import fields_of
 from crdtsync.hub.mapping.sameness import is_stored_form
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch
 from crdtsync.hub.operations.plan.outcome import Effects, Outcome, Question
-from crdtsync.hub.operations.plan.previous import Previous
+from crdtsync.hub.operations.plan.scratch import Previous
 from crdtsync.hub.operations.plan.sources import Progress
 from crdtsync.hub.operations.plan.systems import ReadOnly
 from crdtsync.hub.operations.reading import record_keys
@@ -26,8 +26,7 @@ from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.records.merged import Published
-from crdtsync.hub.records.stored import read_published
-from crdtsync.hub.store import state
+from crdtsync.hub.records.stored import load_published
 
 # Writes wait or pass together if they have the same cause, or follow from the answer to the same question.
 Group = Cause | Question | Literal["existing"]
@@ -114,7 +113,7 @@ class Messages(Writes):
         flow, planner = self._flow, OneWay(self._pipeline, self._route)
         sends_all = flow.backfill and flow.deliver == "state" and not self._previous.is_unchanged(self._route)
         for keys in self._pages_of_keys():
-            records = map(read_published, self._store.rows.packed(state.merged_prefix(flow.entity), keys))
+            records = load_published(self._store, flow.entity, keys)
             due = [key for key, each in zip(keys, records, strict=True) if sends_all or self._previous.is_news(each)]
             for item in planner.plan(due).items:
                 if item.error:

@@ -15,7 +15,8 @@ from crdtsync.hub.connector import Result, TransactionRefused, Unavailable
 from crdtsync.hub.outbound.writer import ITEM_ERRORS
 from crdtsync.hub.partitions.dispatcher import PATIENCE_SECONDS
 from crdtsync.hub.partitions.exchange import Exchange
-from crdtsync.hub.partitions.seat import Outcome, Participant, Request
+from crdtsync.hub.partitions.remote import Participant
+from crdtsync.hub.partitions.seat import Outcome, Request
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
 from crdtsync.support.threads import ThreadPool
@@ -27,8 +28,7 @@ class JointWriter:
     """The database's failures are the partitions' to report and to back off from, as if they had written."""
 
     def __init__(self, context: WorkerContext, exchange: Exchange, system: str, flows: Sequence[Flow]) -> None:
-        file = context.config.file
-        assert file is not None
+        file = context.config.whole
         self._store, self._clock, self._exchange, self._system = context.store, context.store.clock, exchange, system
         self._flows = {flow.name: flow for flow in flows}
         self._partitions = {flow.name: file.entities[flow.entity].partitions for flow in flows}
