@@ -10,10 +10,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from itertools import islice
 
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.logs.copies import Copies, Head
 from crdtsync.hub.merge.merger import Merger
 from crdtsync.hub.merge.reunion import reunite
@@ -44,9 +44,8 @@ class Forks:
                 log.info(
                     "Records of %s that another node has written too, as around a failover: %d", entity, len(found)
                 )
-                remaining = iter(found.items())
-                while some := dict(islice(remaining, RECORDS_AT_ONCE)):
-                    self._reunite(new_unit, entity, some)
+                for some in chunks(found.items(), RECORDS_AT_ONCE):
+                    self._reunite(new_unit, entity, dict(some))
         self._copies.note_joined(fork)
 
     def _reunite(self, new_unit: NewUnit, entity: str, found: Rivals) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.copies import Copy
 from crdtsync.hub.records.record import Record
@@ -70,8 +71,7 @@ def _packed(rows: Mapping[str, Any]) -> PackedRows:
 def _settled_parts(
     records: EntityWork, keys: list[str], updates: Mapping[str, dict[str, Any] | None]
 ) -> Iterator[Part]:
-    for start in range(0, len(keys), SETTLED_AT_ONCE):
-        some = keys[start : start + SETTLED_AT_ONCE]
+    for some in chunks(keys, SETTLED_AT_ONCE):
         rows = {records.prefix + key: records.rows[key] for key in some}
         part = Part(rows, records.entity, some, {key: values for key in some if (values := updates[key])})
         if len(some) == 1 or part.size() <= PART_BYTES:

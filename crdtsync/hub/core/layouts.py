@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Mapping, Set
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ class Standing(Struct, frozen=True):
     systems: frozenset[str] = frozenset()  # that it runs
 
 
-class Layouts(Mapping[str, Layout]):
+class Layouts(dict[str, Layout]):
     """By entity.  They change only under the lock, except when the hub stops."""
 
     def __init__(
@@ -36,39 +36,29 @@ class Layouts(Mapping[str, Layout]):
         self.links = {entity: self._links_of(store, entity) for entity in config.entities}
         self.is_apart = False  # another hub may be running out of reach; see `runtime/concurrency.py`
         self.standing = Standing(store.rows.get(state.FORMAT_KEY, state.FORMAT))
-        self._layouts: dict[str, Layout] = {}
-        self._update()
-
-    def __getitem__(self, entity: str) -> Layout:
-        return self._layouts[entity]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._layouts)
-
-    def __len__(self) -> int:
-        return len(self._layouts)
+        self._refresh()
 
     def take_standing(self, standing: Standing) -> None:
         """It waits for the lock only to change something, so that a long unit of work delays no heartbeat."""
         if standing != self.standing:
             with self._lock:
                 self.standing = standing
-                self._update()
+                self._refresh()
 
     def note_apart(self, is_apart: bool) -> None:
         if is_apart != self.is_apart:
             with self._lock:
                 self.is_apart = is_apart
-                self._update()
+                self._refresh()
 
     def stop_merging(self) -> None:
         """It takes no lock, since a thread that was abandoned may hold it."""
-        self._layouts = {entity: replace(each, settles=False, renames=False) for entity, each in self.items()}
+        self.update({entity: replace(each, settles=False, renames=False) for entity, each in self.items()})
         self.standing = replace(self.standing, merging=False)
 
-    def _update(self) -> None:
-        self._layouts = {entity: self._layout_of(entity) for entity in self._config.entities}
-        self.has_copies = any(layout.copies for layout in self._layouts.values())
+    def _refresh(self) -> None:
+        self.update({entity: self._layout_of(entity) for entity in self._config.entities})
+        self.has_copies = any(layout.copies for layout in self.values())
 
     def _links_of(self, store: State, entity: str) -> dict[str, LinkInfo]:
         """All that it has ever had, by the prefix of their rows."""

@@ -67,9 +67,7 @@ class Pipeline:
         self.boundaries = Boundaries(self.state, config.flows)
         self.committer = Committer(self.state, self.change_log, self.boundaries)
         self.lock = FairLock()
-        by_entity: dict[str, list[Route]] = {entity: [] for entity in config.entities}
-        for route in self.routes.values():
-            by_entity[route.flow.entity].append(route)
+        by_entity = {name: [self.routes[flow.name] for flow in config.flows_about(name)] for name in config.entities}
         self._follower = config.extension.record_follower(config, self.routes)
         self.layouts = Layouts(self.state, config, by_entity, self._follower.entities, self.lock)
         self.mergers = {entity: self._merger_of(entity, routes) for entity, routes in by_entity.items()}

@@ -50,9 +50,7 @@ class Progress:
     """How far the background work has come, for the parts that must not start on incomplete records."""
 
     def __init__(self) -> None:
-        self.unfollowed: set[str] = (
-            set()
-        )  # `runtime/merging.py`: the entities with unmerged writes from before its start
+        self.unfollowed: set[str] = set()  # `runtime/merging.py`: entities with unmerged writes from before its start
         self.merged_links = Watermarks()  # `runtime/merging.py`: other nodes' edits, by entity, in monotonic time
         self.derived = Watermarks()  # `derived/`: by entity, in monotonic time
         self.parcels = Watermarks()  # `inbound/partitioned.py`: by system, what its stream has brought

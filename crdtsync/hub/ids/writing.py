@@ -214,9 +214,8 @@ class Writer:
                     whole = self._translated(write, id)
                     loops[place] = dataclasses.replace(whole, changed=changed, known=dict.fromkeys(changed))
         pairs.remove(ids.values())  # of a table that was emptied, and counts from 1 again
-        for place, result in zip(
-            loops, self._connector.write(self._flow, list(loops.values())) if loops else (), strict=True
-        ):
+        results = self._connector.write(self._flow, list(loops.values())) if loops else []
+        for place, result in zip(loops, results, strict=True):
             if result.status == "ok":
                 self._results[place] = result
         return ids

@@ -5,7 +5,6 @@ Otherwise the next snapshot would differ from the last in such a field, and coun
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterator
 from typing import Any
 
@@ -14,12 +13,14 @@ from msgspec import Struct
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pages import Invalid
 from crdtsync.hub.core.pipeline import Pipeline
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.store.pii import is_sealed
+from crdtsync.hub.store.state import State
 
 SLICE = 250
 
@@ -44,9 +45,7 @@ def remap_links(pipeline: Pipeline, route: Route) -> Iterator[None]:
             moved.add(name)
         elif (old.type, old.pii) != (new.type, new.pii):
             retyped.add(name)
-    prefix = state.merged_prefix(route.flow.entity)
-    keys = _keys(pipeline, route, prefix) if moved or retyped else iter(())
-    while some := list(itertools.islice(keys, SLICE)):
+    for some in chunks(_keys(pipeline.state, route), SLICE) if moved or retyped else ():
         with pipeline.work() as work:
             for record in work.records(route.flow.entity, some):
                 if (link := work.link(record, route.link_prefix)) != Link():
@@ -63,9 +62,9 @@ def _readings(flow: Flow) -> dict[str, FieldReading]:
     return mapped | listed
 
 
-def _keys(pipeline: Pipeline, route: Route, merged_prefix: str) -> Iterator[str]:
+def _keys(store: State, route: Route) -> Iterator[str]:
     """Of all records that may have the flow's link: in their own row, or in one of the link's without a record."""
-    bucket = pipeline.state.bucket
+    bucket, merged_prefix = store.bucket, state.merged_prefix(route.flow.entity)
     yield from (key.removeprefix(merged_prefix) for key in bucket.keys(merged_prefix))
     unmerged = (key.removeprefix(route.link_prefix) for key in bucket.keys(route.link_prefix))
     yield from (key for key in unmerged if merged_prefix + key not in bucket)

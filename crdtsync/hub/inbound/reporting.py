@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import is_
@@ -15,6 +15,7 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.core.pages import Arrival, Finding, Origin, Outcome
 from crdtsync.hub.inbound.arrivals import TEXT_MAX
 from crdtsync.hub.inbound.express import FlowCounts, Taken
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.logs.event_log import PAYLOAD_BYTES_MAX, Entry, EventLog
 from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.partitions.layout import personal_resources
@@ -110,10 +111,7 @@ class Reporter:
 
 
 def _counts_by_flow(origin: Origin, findings: Sequence[Finding]) -> Iterator[FlowCounts]:
-    by_flow: dict[str, list[Finding]] = defaultdict(list)
-    for finding in findings:
-        by_flow[finding.flow.name if finding.flow else ""].append(finding)
-    for flow, some in by_flow.items():
+    for flow, some in grouped(findings, lambda finding: finding.flow.name if finding.flow else "").items():
         events = [finding.arrival.event for finding in some]
         delays = [origin.received - event.time for event in events if event.time is not None and not event.own]
         yield FlowCounts(flow, Counter([finding.outcome for finding in some]), delays)

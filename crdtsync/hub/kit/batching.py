@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TypeVar
 
@@ -37,3 +37,14 @@ def within_size(
         total += size
     if batch:
         yield batch
+
+
+def packed_to_fit(
+    items: Sequence[T], pack: Callable[[Sequence[T]], bytes], size_max: int
+) -> Iterator[tuple[Sequence[T], bytes]]:
+    """In order, parts with their packed form.  Each is halved until that fits, or until one item is left."""
+    if len(packed := pack(items)) <= size_max or len(items) == 1:
+        yield items, packed
+    else:
+        yield from packed_to_fit(items[: len(items) // 2], pack, size_max)
+        yield from packed_to_fit(items[len(items) // 2 :], pack, size_max)

@@ -21,6 +21,7 @@ import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.batching import packed_to_fit
 from crdtsync.hub.links.edit import Time
 from crdtsync.hub.logs.boundaries import Stamp
 from crdtsync.hub.store import codec, state
@@ -127,12 +128,6 @@ class SegmentEnd(Struct, array_like=True):
     size: int = 0
 
 
-class _Place(Struct):
-    key: str
-    page: LogPage
-    size: int
-
-
 _decode_change = codec.decoder(Change)
 _decode_changes = codec.decoder(list[Change])
 _decode_changed_records = codec.decoder(list[ChangedRecord])
@@ -177,18 +172,6 @@ def _without_values(change: bytes) -> bytes:
     return codec.pack(_erased(_decode_change(change)))
 
 
-def _fitting(changes: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
-    """(number of changes, their compressed form) in pieces that each fit into a row."""
-    compressed = _compress(changes)
-    if len(compressed) <= ROW_BYTES_MAX:
-        yield len(changes), compressed
-    elif len(changes) == 1:
-        yield 1, _compress([_without_values(changes[0])])
-    else:
-        yield from _fitting(changes[: len(changes) // 2])
-        yield from _fitting(changes[len(changes) // 2 :])
-
-
 class ChangeLog:
     """Reading works on a node and through a client.  Append and erase only under the pipeline's lock."""
 
@@ -207,13 +190,12 @@ class ChangeLog:
 
     def page(self, entity: str, segment: str, number: int) -> LogPage | None:
         """The page that starts with a segment's change of this number, unless it was removed."""
-        packed = self._bucket.lwwregister(_page_key(entity, segment, number)).value
-        return None if packed is None else _decode_page(packed)
+        return self._store.rows.load(_page_key(entity, segment, number), _decode_page)
 
     def first_since(self, entity: str, segment: str, committed: float = 0) -> int | None:
         """The number of the first change that a segment still has from this commit time on."""
-        places = (place for place in self._places(entity, segment) if place.page.committed >= committed)
-        return next((int(place.key.rpartition("/")[2], 16) for place in places), None)
+        keys = (key for key, page in self._pages(entity, segment) if page.committed >= committed)
+        return next((int(key.rpartition("/")[2], 16) for key in keys), None)
 
     def changes(self, entity: str) -> Iterator[Change]:
         """All that the log has of an entity, in the order of their commits."""
@@ -225,12 +207,12 @@ class ChangeLog:
         With `mentioning`, pages in which none of these texts occurs, as a key or otherwise, are left out.  The caller
         may add to them meanwhile.
         """
-        segments = [self._places(entity, segment) for segment in self.ends(entity)]
-        for place in heapq.merge(*segments, key=lambda place: place.page.committed):
-            if place.page.committed >= since:
-                packed = zstandard.decompress(place.page.compressed)
+        segments = [self._pages(entity, segment) for segment in self.ends(entity)]
+        for key, page in heapq.merge(*segments, key=lambda each: each[1].committed):
+            if page.committed >= since:
+                packed = zstandard.decompress(page.compressed)
                 if not mentioning or any(codec.pack(text) in packed for text in mentioning):  # quicker than decoding
-                    yield from _entries(place.key, place.page, _decode_changes(packed))
+                    yield from _entries(key, page, _decode_changes(packed))
 
     def entry(self, id: str) -> Entry | None:
         """The change with this id, unless there is none or it was removed."""
@@ -241,8 +223,7 @@ class ChangeLog:
                 last = _page_key(entity, segment, int(parts[2]))
                 keys = self._bucket.keys(f"{state.CHANGES}{entity}/{segment}/")
                 key = max(itertools.takewhile(last.__ge__, keys), default=None)
-                if key is not None and (packed := self._bucket.lwwregister(key).value) is not None:
-                    page = _decode_page(packed)
+                if key is not None and (page := self._store.rows.load(key, _decode_page)):
                     return next((entry for entry in _entries(key, page, page.changes()) if entry.id == id), None)
         return None
 
@@ -276,10 +257,10 @@ class ChangeLog:
         """The commit time after which the log has every change of an entity; 0 if it has never lost one."""
         return float(self._store.rows.get(STARTS + entity, 0))
 
-    def _places(self, entity: str, segment: str) -> Iterator[_Place]:
+    def _pages(self, entity: str, segment: str) -> Iterator[tuple[str, LogPage]]:
+        """With the keys of their rows."""
         for item in self._bucket.items(f"{state.CHANGES}{entity}/{segment}/"):
-            page = _decode_page(item.value)
-            yield _Place(item.key, page, len(page.compressed) + ROW_OVERHEAD)
+            yield item.key, _decode_page(item.value)
 
     # -- writing
 
@@ -293,10 +274,12 @@ class ChangeLog:
         if not self.keeps_values:
             packed = list(map(_without_values, packed))
         end, rows = SegmentEnd() if stored is None else _decode_end(stored), {}
-        for count, compressed in _fitting(packed):
-            page = LogPage(self._store.clock.time(), count, end.size, compressed, stamp)
+        for some, compressed in packed_to_fit(packed, _compress, ROW_BYTES_MAX):
+            if len(compressed) > ROW_BYTES_MAX:  # a single change
+                compressed = _compress([_without_values(some[0])])
+            page = LogPage(self._store.clock.time(), len(some), end.size, compressed, stamp)
             rows[_page_key(entity, segment, end.count)] = codec.pack(page)
-            end = SegmentEnd(end.count + count, end.size + len(compressed) + ROW_OVERHEAD)
+            end = SegmentEnd(end.count + len(some), end.size + len(compressed) + ROW_OVERHEAD)
         rows[ends_prefix(entity) + segment] = codec.pack(end)
         if any(type(change) is Change and change.kind == "rename" for change in changes):
             rows[RENAMED + entity] = codec.pack(self._store.clock.unique_id())
@@ -350,21 +333,21 @@ class ChangeLog:
         """The keys of the oldest pages: all that were committed before a time, and as many more as exceed a size."""
         size, segments = 0, []
         for entity, segment, end in self.segments():
-            if (oldest := next(self._places(entity, segment), None)) is not None:
-                size += end.size - oldest.page.offset
-                segments.append(self._places(entity, segment))
-        for place in heapq.merge(*segments, key=lambda place: place.page.committed):
-            if place.page.committed >= before and size <= bytes_max:
+            if (oldest := next(self._pages(entity, segment), None)) is not None:
+                size += end.size - oldest[1].offset
+                segments.append(self._pages(entity, segment))
+        for key, page in heapq.merge(*segments, key=lambda each: each[1].committed):
+            if page.committed >= before and size <= bytes_max:
                 return
-            size -= place.size
-            yield place.key
+            size -= len(page.compressed) + ROW_OVERHEAD
+            yield key
 
     def remove(self, keys: list[str]) -> None:
         """Remove pages that have expired, and note how far back the log reaches without them."""
         last_pages = {key.removeprefix(state.CHANGES).partition("/")[0]: key for key in keys}
         for entity, key in last_pages.items():
-            if (packed := self._bucket.lwwregister(key).value) is not None:
-                self._store.rows.put(STARTS + entity, max(self.start(entity), _decode_page(packed).committed))
+            if page := self._store.rows.load(key, _decode_page):
+                self._store.rows.put(STARTS + entity, max(self.start(entity), page.committed))
         self._store.rows.delete_all(keys)
 
     def start_anew(self, entities: Iterable[str]) -> None:

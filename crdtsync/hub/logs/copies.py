@@ -17,6 +17,7 @@ import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.batching import packed_to_fit
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import ROW_BYTES_MAX, State
 
@@ -153,13 +154,10 @@ def _compress(copies: Sequence[Copy]) -> bytes:
 
 def _fitting(copies: Sequence[Copy]) -> Iterator[bytes]:
     """Pages that each fit into a row of the store.  The copy of one row does, since that row has some room left."""
-    compressed = _compress(copies)
-    if len(compressed) <= ROW_BYTES_MAX:
-        yield compressed
-    elif len(copies) > 1:
-        yield from _fitting(copies[: len(copies) // 2])
-        yield from _fitting(copies[len(copies) // 2 :])
-    else:
-        (copy,) = copies
-        yield _compress([replace(copy, rows={})])
-        yield from (_compress([Copy(copy.entity, {key: row})]) for key, row in copy.rows.items())
+    for some, compressed in packed_to_fit(copies, _compress, ROW_BYTES_MAX):
+        if len(compressed) <= ROW_BYTES_MAX:
+            yield compressed
+        else:
+            (copy,) = some
+            yield _compress([replace(copy, rows={})])
+            yield from (_compress([Copy(copy.entity, {key: row})]) for key, row in copy.rows.items())

@@ -93,8 +93,7 @@ _decode = codec.decoder(Cursor)
 
 
 def load(store: State, flow: str, fingerprint: str) -> Cursor | None:
-    (packed,) = store.rows.packed(state.CURSORS, [flow])
-    cursor = None if packed is None else _decode(packed)
+    cursor = store.rows.load(state.CURSORS + flow, _decode)
     return cursor if cursor is not None and cursor.fingerprint == fingerprint else None
 
 
@@ -122,16 +121,11 @@ def may_lack(store: State, cursor: Cursor, version: int) -> bool:
 
 
 def lag(store: State, cursor: Cursor) -> Lag:
-    changes, now = cursor.backlog(ChangeLog(store).ends(cursor.entity)), store.clock.time()
+    log, now = ChangeLog(store), store.clock.time()
+    ends = log.ends(cursor.entity)
+    next_pages = (unread for segment, end in ends.items() for unread in islice(cursor.pages(log, {segment: end}), 1))
     try:
-        oldest = min((page.committed for page in _next_pages(store, cursor)), default=now) if changes else now
+        oldest = min((unread.page.committed for unread in next_pages), default=now)
     except PageMissing:
         oldest = 0
-    return Lag(changes, max(now - max(oldest, cursor.committed), 0))
-
-
-def _next_pages(store: State, cursor: Cursor) -> Iterator[LogPage]:
-    """The first unread one of each segment."""
-    log = ChangeLog(store)
-    for segment, end in log.ends(cursor.entity).items():
-        yield from (unread.page for unread in islice(cursor.pages(log, {segment: end}), 1))
+    return Lag(cursor.backlog(ends), max(now - max(oldest, cursor.committed), 0))

@@ -26,3 +26,8 @@ def letter(id: str, now: float, kind: str, system: str, flow: Flow | None, **det
 def delivery_id(flow: Flow, key: str) -> str:
     """A record has one dead letter for each flow, which the next successful delivery removes."""
     return "d" + state.digest(flow.name)[:4] + state.digest(flow.name, key)[:11]
+
+
+def delivery(now: float, flow: Flow, about: str, **details: Any) -> dict[str, Any]:
+    """`about` is the key of a record, or whatever else the letter's id is made of."""
+    return letter(delivery_id(flow, about), now, "delivery", flow.system, flow, **details)

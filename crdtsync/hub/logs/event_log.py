@@ -6,12 +6,13 @@ One row holds the entries of a page, because rows are what the store charges for
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import compress
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from crdtsync.hub.kit.batching import chunks, packed_to_fit
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.state import State
 
@@ -52,21 +53,16 @@ class EventLog:
     def append(self, system: str, received: float, entries: list[bytes], ids: list[str]) -> None:
         """Log packed entries and remember ids.  Call it after the events' effects are stored."""
         prefix = f"{state.EVENT_IDS}{int(self._clock.time() // DAY)}/"
-        for start in range(0, len(ids), 5000):
-            keys = [prefix + state.digest(system, id) for id in ids[start : start + 5000]]
+        for keys in chunks((prefix + state.digest(system, id) for id in ids), 5000):
             self._logs.bucket.set_many(keys, [True] * len(keys))
-        if entries:
-            self._write(system, received, entries)
 
-    def _write(self, system: str, received: float, entries: list[bytes]) -> None:
-        packed = codec.pack_list([codec.pack(system), codec.pack(received), codec.pack_list(entries)])
-        if len(packed) > ROW_BYTES and len(entries) > 1:
-            self._write(system, received, entries[: len(entries) // 2])
-            self._write(system, received, entries[len(entries) // 2 :])
-            return
-        stamp = END_OF_TIME - int(self._clock.time() * 1e6)
-        key = f"{state.EVENTS}{stamp:013x}-{self._clock.unique_id()[13:]}-{len(entries)}"
-        self._logs.bucket.lwwregister(key).set(packed)
+        def page(some: Sequence[bytes]) -> bytes:
+            return codec.pack_list([codec.pack(system), codec.pack(received), codec.pack_list(some)])
+
+        for some, packed in packed_to_fit(entries, page, ROW_BYTES) if entries else ():
+            stamp = END_OF_TIME - int(self._clock.time() * 1e6)
+            key = f"{state.EVENTS}{stamp:013x}-{self._clock.unique_id()[13:]}-{len(some)}"
+            self._logs.bucket.lwwregister(key).set(packed)
 
     def pages(self) -> Iterator[tuple[str, str, float, list[Entry]]]:
         """(key, system, time received, entries), newest first."""

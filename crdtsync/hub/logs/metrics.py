@@ -64,20 +64,13 @@ def minutes(store: State, since: float = 0) -> Iterator[tuple[int, Totals]]:
         if start + 60 <= since:
             return
         totals = Totals()
-        for _, (outcomes, conflicts, latencies) in rows:
-            row = Totals(latencies={tuple(key): Histogram(counts, total) for key, counts, total in latencies})
-            row.outcomes.update({tuple(key): number for key, number in outcomes})
-            row.conflicts.update({tuple(key): number for key, number in conflicts})
-            add(totals, row)
+        for _, row in rows:
+            totals.add_row(row)
         yield start, totals
 
 
 def add(totals: Totals, more: Totals) -> None:
-    """Add `more` to `totals`."""
-    totals.outcomes.update(more.outcomes)
-    totals.conflicts.update(more.conflicts)
-    for key, histogram in more.latencies.items():
-        totals.latencies[key] = combined([totals.latencies.get(key, Histogram()), histogram])
+    totals.add_row(more.as_row())
 
 
 def combined(histograms: list[Histogram]) -> Histogram:

@@ -16,6 +16,7 @@ from operator import attrgetter
 from typing import Any
 
 from crdtsync.hub.connector import Event
+from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.pieces import Missing, Pieces, Reference
 from crdtsync.hub.store.pii import Cipher, is_sealed
@@ -105,13 +106,8 @@ def put(store: State, queue: str, entry: dict[str, Any], size: int = 1) -> None:
 
 def put_events(store: State, system: str, packed: Sequence[bytes], cipher: Cipher | None, **entry: Any) -> None:
     """Append packed events to a system's inbox, in as few entries as they fit in."""
-    start = size = 0
-    for index, one in enumerate(packed, 1):
-        size += len(one)
-        if size >= ENTRY_BYTES or index == len(packed):
-            events = list(packed[start:index])
-            put(store, inbox(system), {"events": seal_events(store, events, cipher), **entry}, len(events))
-            start, size = index, 0
+    for events in within_size(packed, len, ENTRY_BYTES):
+        put(store, inbox(system), {"events": seal_events(store, events, cipher), **entry}, len(events))
 
 
 def depth(store: State, queue: str) -> int:

@@ -39,7 +39,7 @@ class Totals:
         return [list(self.outcomes.items()), list(self.conflicts.items()), latencies]
 
     def add_row(self, row: list[Any]) -> None:
-        """Add those of a partition."""
+        """Add those of a partition, or of a row in `metrics.py`."""
         outcomes, conflicts, latencies = row
         self.outcomes.update({tuple(key): count for key, count in outcomes})
         self.conflicts.update({tuple(key): count for key, count in conflicts})

@@ -102,14 +102,12 @@ def decompress_steps(compressed: bytes) -> list[Step]:
 
 
 def request(store: State, id: str) -> Request | None:
-    (packed,) = store.rows.packed(REQUESTS, [id])
-    return None if packed is None else _decode_request(packed)
+    return store.rows.load(REQUESTS + id, _decode_request)
 
 
 def outcome(store: State, id: str) -> Outcome:
     """So far."""
-    (packed,) = store.rows.packed(OUTCOMES, [id])
-    return Outcome(0, Counts()) if packed is None else _decode_outcome(packed)
+    return store.rows.load(OUTCOMES + id, _decode_outcome) or Outcome(0, Counts())
 
 
 def time_of(row: list[Any]) -> float:

@@ -132,10 +132,8 @@ TYPES: dict[str, Callable[[Any], Any]] = {
 }  # fmt: skip
 
 
-def converter(field: Field | None) -> Callable[[Any], Any]:
+def converter(field: Field) -> Callable[[Any], Any]:
     """The conversion for a field.  It raises ValueError with words that follow "the value is"."""
-    if field is None:
-        return plain
     by_policy = {"union": _set, "ledger": _integer, "sum": TYPES.get(field.type, _number)}
     convert = by_policy.get(field.merge) or TYPES.get(field.type)
     if convert is None:

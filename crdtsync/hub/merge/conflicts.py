@@ -50,19 +50,15 @@ class Conflicts:
         self, record: Record, name: str, field: Field, kind: str, candidates: list[Candidate], reason: str = ""
     ) -> None:
         """Put a conflict in the queue, or bring the field's open conflict up to date."""
-        row = self._open_row(record, name)
+        row, sides = self._open_row(record, name), sides_of(candidates)
         since = record.merged.conflicts[name].since if row else candidates[-2:][0].time
         if row is None:
             id = state.digest(self.store.clock.unique_id())[:12]
             row = self._new(record, name, field, id, kind, candidates)
             row |= {"value": record.merged.values.get(name), "deadline": row["time"] + field.deadline}
-        elif (row["sides"], row["kind"]) == (sides_of(candidates), kind):
+        elif (row["sides"], row["kind"]) == (sides, kind):
             return
-        record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {
-            "sides": sides_of(candidates),
-            "kind": kind,
-            "reason": reason,
-        }
+        record.rows[state.OPEN_CONFLICTS + row["id"]] = row | {"sides": sides, "kind": kind, "reason": reason}
         record.merged.conflicts[name], record.merged_changed = ConflictMark(row["id"], kind, since), True
 
     def add(self, record: Record, name: str, row: dict[str, Any], since: float) -> None:

@@ -139,17 +139,10 @@ class Creations:
 
     def _open(self, record: Record, rows: list[Creator]) -> None:
         systems = [each.route.flow.system for each in rows]
-        sides = [
-            Candidate(
-                system if systems.count(system) == 1 else each.name,
-                each.name,
-                each.edit.time,
-                _shown(each),
-                None,
-                NEVER,
-            )
-            for system, each in zip(systems, rows, strict=True)
-        ]
+        sides = []
+        for system, each in zip(systems, rows, strict=True):
+            name = system if systems.count(system) == 1 else each.name
+            sides.append(Candidate(name, each.name, each.edit.time, _shown(each), None, NEVER))
         self._conflicts.open(record, WHOLE_RECORD, URGENT, KIND, sides, REASON)
         record.merged.conflicts[WHOLE_RECORD].since = rows[-1].edit.time
 

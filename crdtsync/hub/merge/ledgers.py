@@ -7,6 +7,7 @@ but its stock.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.hub.config.routes import Route
@@ -14,7 +15,7 @@ from crdtsync.hub.links.edit import EXISTS, INITIAL, NEVER, TICK, UNKNOWN
 from crdtsync.hub.logs.change_log import Movement
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.merge import tied_movements
-from crdtsync.hub.merge.candidates import set_winner
+from crdtsync.hub.merge.candidates import Editor, candidates_of, set_winner
 from crdtsync.hub.merge.conflicts import Conflicts
 from crdtsync.hub.merge.doubted_counts import DoubtedCounts
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
@@ -46,15 +47,18 @@ class Ledgers:
         self._totals, self._doubted = fields.totals, DoubtedCounts(routes, conflicts)
         self._uncounted = {name for name in fields.ledgers if not any(_counts(route, name) for route in routes)}
 
-    def merge(self, work: Work, record: Record, name: str, counts: list[Candidate], level: Any) -> list[LevelChange]:
-        """`level` is what the record's map has in the field, or UNKNOWN.  None is published before a count.
+    def merge(
+        self, work: Work, record: Record, names: Iterable[str], editors: list[Editor], stored: dict[str, Any]
+    ) -> list[LevelChange]:
+        """`stored` is the record's map.  Returns what has changed these ledgers' levels since the last merge."""
+        return [each for name in names for each in self._merge(work, record, name, editors, stored.get(name, UNKNOWN))]
 
-        Returns what has changed the level since the last merge.
-        """
+    def _merge(self, work: Work, record: Record, name: str, editors: list[Editor], level: Any) -> list[LevelChange]:
+        """`level` is what the record's map has in the field, or UNKNOWN.  None is published before a count."""
         merged, stored = record.merged, work.state.bucket.map(record.name)
         ledger = stored.ledger(name)
         previous = record.cause.levels.get(name, self._last_level(record, name))
-        counts, doubted = self._doubted.split(record, name, counts)
+        counts, doubted = self._doubted.split(record, name, candidates_of(merged, editors, name))
         count = next((one for one in reversed(counts) if one.value is not None), None)
         self._note_posted_count(record, name, ledger, has_moved=level != previous)
         is_plain = name not in merged.winners and level is not UNKNOWN and not ledger.exists
@@ -93,9 +97,7 @@ class Ledgers:
         if source is None and name in winners and (is_counted(record, name) or not has_moved):
             return
         if (at := ledger.counted_at) is not None and (name not in winners or at.timestamp() > LONG_AGO):
-            counted = min(
-                at.timestamp(), record.clock.time()
-            )  # a fast clock must not block the counts of other systems
+            counted = min(at.timestamp(), record.clock.time())  # a fast clock must not block other systems' counts
             winners[name], record.merged_changed = Winner(source.system if source else STORE, counted), True
 
     def open_total(self, work: Work, record: Record, name: str, plain: Any) -> str | None:
@@ -182,9 +184,8 @@ class Ledgers:
             link = work.link(record, route.link_prefix)
             if link.intent is not None and link.intent.values.get(EXISTS) is False:
                 continue  # that level is of a row which the hub is deleting
-            if (level := link.known.get(name)) is not None and not (
-                name in link.written and name in record.merged.winners
-            ):
+            is_ours = name in link.written and name in record.merged.winners
+            if (level := link.known.get(name)) is not None and not is_ours:
                 return _undated(route.flow.system, route.flow.link, level)
         return None
 

@@ -94,7 +94,9 @@ class Merger:
         else:
             self._merge_edits(record, editors)
         if merged.exists:
-            levels = self._merge_levels(work, record, editors, stored)
+            levels = self._ledgers.merge(work, record, self._single_ledgers, editors, stored)
+            for total in self._totals:
+                levels += total.merge(work, record, editors, stored)
             record.updates |= self._map_updates(record, stored)
         else:
             record.delete = existed or not stored.keys() <= self.fields.ledgers
@@ -115,17 +117,6 @@ class Merger:
             merged.former = None
         if has_turned and merged.exists:
             records.changes.append(withdrawal(record))
-
-    def _merge_levels(
-        self, work: Work, record: Record, editors: list[Editor], stored: dict[str, Any]
-    ) -> list[LevelChange]:
-        levels: list[LevelChange] = []
-        for name in self._single_ledgers:
-            counts = candidates_of(record.merged, editors, name)
-            levels += self._ledgers.merge(work, record, name, counts, stored.get(name, UNKNOWN))
-        for total in self._totals:
-            levels += total.merge(work, record, editors, stored)
-        return levels
 
     def _merge_edits(self, record: Record, editors: list[Editor]) -> None:
         existed = record.merged.exists
@@ -155,10 +146,8 @@ class Merger:
         links = [(route.flow, record.links[route.link_prefix]) for route in self._filters]
         has_left = any(flow.deletes and link.outside is not None for flow, link in links)
         matches = any(flow.where and link.outside is None and link.known.get(EXISTS) for flow, link in links)
-        was_withdrawn, record.merged.withdrawn = (
-            record.merged.withdrawn,
-            record.merged.exists and has_left and not matches,
-        )
+        was_withdrawn = record.merged.withdrawn
+        record.merged.withdrawn = record.merged.exists and has_left and not matches
         return record.merged.withdrawn != was_withdrawn
 
     def _overwritable(self, record: Record, winners: dict[str, Winner]) -> set[str]:

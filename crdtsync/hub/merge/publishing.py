@@ -11,7 +11,7 @@ from collections.abc import Container, Sequence
 from typing import Any, NamedTuple
 
 from crdtsync.hub.links.edit import EXISTS, UNKNOWN
-from crdtsync.hub.logs.change_log import Change, ChangeKind, Movement
+from crdtsync.hub.logs.change_log import Change, ChangeKind
 from crdtsync.hub.merge.ledgers import LevelChange
 from crdtsync.hub.records.merged import next_version
 from crdtsync.hub.records.record import Record, Source
@@ -42,7 +42,8 @@ def publish(record: Record, earlier: Earlier | None, levels: Sequence[LevelChang
         return _deletion(record, earlier)
     changes = _updates(record, earlier.values, {level.movement.field for level in levels})
     for source, movement, old, new in levels:
-        changes.append(_change(record, "update", source, {movement.field: old}, {movement.field: new}, movement))
+        changes.append(_change(record, "update", source, {movement.field: old}, {movement.field: new}))
+        changes[-1].movement = movement
     return changes
 
 
@@ -105,18 +106,10 @@ def _replay(record: Record, values: Values, names: Container[str]) -> list[Chang
     return changes
 
 
-def _change(
-    record: Record,
-    kind: ChangeKind,
-    source: Source,
-    old: Values | None,
-    new: Values | None,
-    movement: Movement | None = None,
-) -> Change:
+def _change(record: Record, kind: ChangeKind, source: Source, old: Values | None, new: Values | None) -> Change:
     merged = record.merged
     when, correlation = source.time or merged.time, source.correlation or merged.correlation
-    transaction = source.transaction
-    return Change(record.key, merged.version, kind, when, source.system, transaction, correlation, old, new, movement)
+    return Change(record.key, merged.version, kind, when, source.system, source.transaction, correlation, old, new)
 
 
 def _source(record: Record, name: str) -> Source:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from crdtsync.hub.links.edit import INITIAL, NEVER, UNKNOWN
+from crdtsync.hub.links.edit import INITIAL, NEVER
 from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.ledgers import Ledgers, LevelChange, add_entries, post_count
 from crdtsync.hub.records.ledger_reads import LONG_AGO, NOBODY, is_counted, level_of
@@ -26,28 +26,19 @@ class Total:
         if name in stored and (self._first not in merged.values or stored[name] != merged.values.get(name)):
             self._adopt_ledger(work, record, stored)
         self._recognise_old_count(record, editors)
-        changes = self._merge_parts(work, record, editors, stored, self._parts)
+        changes = self._ledgers.merge(work, record, self._parts, editors, stored)
         if not any(part in merged.winners for part in self._parts):
             opened = self._ledgers.open_total(work, record, name, stored.get(name))
             if opened is None:
                 return changes
             stored[opened] = level_of(work, record, opened)
-            self._merge_parts(work, record, editors, stored, [opened])
+            self._ledgers.merge(work, record, [opened], editors, stored)
         for part in self._parts:
             if part not in merged.winners:
                 post_count(work, record, part, 0, LONG_AGO)
                 merged.winners[part], merged.values[part] = Winner(NOBODY, NEVER), level_of(work, record, part)
         self._ledgers.publish(record, name, sum(merged.values[part] for part in self._parts))
         self._note_source(record, changes)
-        return changes
-
-    def _merge_parts(
-        self, work: Work, record: Record, editors: list[Editor], stored: dict[str, Any], parts: list[str]
-    ) -> list[LevelChange]:
-        changes = []
-        for part in parts:
-            counts = candidates_of(record.merged, editors, part)
-            changes += self._ledgers.merge(work, record, part, counts, stored.get(part, UNKNOWN))
         return changes
 
     def _note_source(self, record: Record, changes: list[LevelChange]) -> None:

@@ -62,7 +62,8 @@ class Failures:
 
     def _add(self, work: Work, item: Item, result: Result, attempts: int) -> None:
         flow, write, reason = self._flow, item.write, self.scrub(result.reason, item)
-        id, payload = dead_letters.delivery_id(flow, write.key), None if write.deleted else item.values
+        letter = dead_letters.delivery(work.clock.time(), flow, write.key, key=write.key, correlation=write.correlation)
+        id, payload = letter["id"], None if write.deleted else item.values
         curable = result.curable and self._keeps_trying
         if curable:
             reason += " The hub keeps trying, since a write of another record can cure that."
@@ -72,19 +73,8 @@ class Failures:
                 return
         log.warning("%s: %s:%s is dead letter %s: %s", flow.name, flow.entity, write.key, id, reason)
         self.any = True
-        work.early[state.DEAD_LETTERS + id] = dead_letters.letter(
-            id,
-            work.clock.time(),
-            "delivery",
-            flow.system,
-            flow,
-            key=write.key,
-            reason=reason,
-            attempts=attempts or 1,
-            correlation=write.correlation,
-            payload=payload,
-            curable=curable,
-        )
+        letter |= {"reason": reason, "attempts": attempts or 1, "payload": payload, "curable": curable}
+        work.early[state.DEAD_LETTERS + id] = letter
 
     def scrub(self, message: str, *items: Item) -> str:
         """A system's message without secrets, and without the personal data of the items, which it may quote."""

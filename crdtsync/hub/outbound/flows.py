@@ -153,7 +153,7 @@ class _SharedLoop:
 
     def _run(self, worker: Worker) -> Steps[None]:
         try:
-            yield from self._loop.run(self._candidates)
+            yield from self._loop.run(lambda: self._together)
             yield 0 if self._together else WAKE
         except errors.Closed:
             raise
@@ -161,9 +161,6 @@ class _SharedLoop:
             worker.disconnect()
             if not worker.stopping:
                 yield self._failed(error)
-
-    def _candidates(self) -> list[Delivery]:
-        return self._together
 
     def _note_apart(self, delivery: Delivery, *, is_apart: bool) -> None:
         with self._lock:

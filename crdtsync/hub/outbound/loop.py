@@ -123,10 +123,9 @@ class DeliveryLoop:
         asked, takes_changes = self._clock.time(), self._clock.monotonic() >= self._next_batch
         with self._batches.lock:
             # Again, since a transaction that was committed meanwhile may concern further flows.
-            if not (
-                dues := {each: each.begin_turn() for each in (flows if len(flows) == len(self.active) else choose())}
-            ):
+            if not (flows := flows if len(flows) == len(self.active) else choose()):
                 return False
+            dues = {each: each.begin_turn() for each in flows}
             renaming, pieces = self._batches.find(dues, takes_changes=takes_changes)
         self._note_found(dues)
         for delivery in renaming:

@@ -224,17 +224,12 @@ class Mover:
             work.atomic = True
             for (key, item), result in zip(batch.items(), results, strict=True):
                 self._confirm(work, key, item, result)
+        done = {key: result for key, result in zip(batch, results, strict=True) if result.status == "ok"}
         if self._route.two_way and self._route.rules.history:  # such a system may never report the hub's own write
-            moved = [
-                result.event
-                for item, result in zip(batch.values(), results, strict=True)
-                if item.write.previous and result.status == "ok"
-            ]
-            self._source.take_fetched(self._flow, [event for event in moved if event is not None])
+            moved = [result.event for key, result in done.items() if batch[key].write.previous and result.event]
+            self._source.take_fetched(self._flow, moved)
         elif self._route.two_way:
-            yield from self._await_echoes(
-                [key for key, result in zip(batch, results, strict=True) if result.status == "ok"]
-            )
+            yield from self._await_echoes(list(done))
         if delay := max(result.retry_after or self._flow.backoff * (result.status == "retry") for result in results):
             yield delay
 

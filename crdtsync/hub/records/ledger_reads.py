@@ -29,10 +29,8 @@ def counted_at(work: Work, record: Record, names: Collection[str]) -> float:
 
 def level_at_count(work: Work, record: Record, names: Sequence[str]) -> int:
     """The sum of these ledgers at the latest count in any of them.  It reads all their entries."""
-    stored, since = work.state.bucket.map(record.name), counted_at(work, record, names)
-    entries = (entry for name in names for entry in stored.ledger(name).entries)
-    later = sum(entry["amount"] for entry in entries if "id" in entry and entry["at"].timestamp() > since)
-    return sum(level_of(work, record, name) for name in names) - later
+    since = counted_at(work, record, names)
+    return sum(level_at(work, record, name, since) for name in names)
 
 
 def level_at(work: Work, record: Record, name: str, moment: float) -> int:

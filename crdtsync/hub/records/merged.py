@@ -5,10 +5,10 @@ The structs are stored as lists of their fields, so only append.
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import astuple
 
 from crdtsync.hub.links.edit import NEVER, Edit, Time
 from crdtsync.hub.store import codec, state
@@ -105,6 +105,9 @@ class Provenance(Struct, array_like=True):
     former: Former | None = None
 
 
+_provenance_of = attrgetter(*Provenance.__struct_fields__)
+
+
 class Merged(Published):
     winners: dict[str, Winner] = {}  # by field
     deleted_at: Time = NEVER  # edits up to this time belong to a record that was deleted
@@ -153,21 +156,9 @@ class Merged(Published):
 
     def pack(self) -> bytes:
         """The row of an expanded record: the fields of `Published`, the packed `Provenance`, and any traces."""
-        provenance = Provenance(
-            self.winners,
-            self.deleted_at,
-            self.store_edits,
-            self.conflicts,
-            self.decisions,
-            self.inputs,
-            self.mirrored,
-            self.last_settled,
-            self.moved,
-            self.withdrawn,
-            self.former,
-        )
+        provenance = _provenance_of(self)
         # A hub of format 1 refuses the last three fields.
-        packed = codec.pack(provenance if self.moved or self.withdrawn or self.former else astuple(provenance)[:-3])
+        packed = codec.pack(provenance if self.moved or self.withdrawn or self.former else provenance[:-3])
         is_shown = self.exists and not self.withdrawn
         row = [self.version, self.time, self.correlation, is_shown, self.erased, self.values, packed]
         traces = self.current_traces()

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from itertools import islice
 
 from msgspec import Struct, field
 
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.logs.copies import Copies, Fork
 from crdtsync.hub.store.state import State
 
@@ -54,7 +54,7 @@ def _disputed(store: State, written: Rivals) -> Rivals:
         if len(rivals) == 1
         for prefix, row in rivals[0].rows.items()
     )
-    while some := list(islice(rows, ROWS_AT_ONCE)):
+    for some in chunks(rows, ROWS_AT_ONCE):
         stored = store.rows.packed("", [name for _, name, _ in some])
         keys.update(key for (key, _, row), present in zip(some, stored, strict=True) if row != present)
     return {key: rivals for key, rivals in written.items() if key in keys}

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Invalid
+from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.records.work import Work
@@ -77,20 +78,16 @@ class Spellings:
         self._work.early[self._creating] = [*unanswered[-UNANSWERED_MAX:], *keys]
 
     def created(self, keys: Iterable[str]) -> None:
-        answered = set(keys)
-        self._work.late[self._creating] = [
-            key for key in self._work.cached(self._creating) or () if key not in answered
-        ] or None
+        answered, creating = set(keys), self._work.cached(self._creating) or ()
+        self._work.late[self._creating] = [key for key in creating if key not in answered] or None
 
     def guess(self, spelled: Iterable[str]) -> dict[str, str]:
         """For each of these keys that looks like just one that is being created, that one."""
         creating = self._work.cached(self._creating) if self._is_written else None
         if not creating or not (unknown := set(spelled).difference(creating)):
             return {}
-        alike: dict[str, set[str]] = {}
-        for key in creating:
-            alike.setdefault(plain_form(key), set()).add(key)
-        return {each: min(keys) for each in unknown if len(keys := alike.get(plain_form(each), set())) == 1}
+        alike = grouped(set(creating), plain_form)
+        return {each: keys[0] for each in unknown if len(keys := alike.get(plain_form(each), [])) == 1}
 
     def among(self, keys: list[str]) -> list[str]:
         """Those of the keys that are another key's spelling, or have another spelling."""

@@ -240,8 +240,7 @@ class Work:
         if key in self.late or key in self.early:
             return self.get(key)
         if key not in self._read:
-            (packed,) = self.state.rows.packed("", [key])
-            self._read[key] = None if packed is None else decode(packed)
+            self._read[key] = self.state.rows.load(key, decode)
         return self._read[key]
 
 

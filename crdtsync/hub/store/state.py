@@ -6,21 +6,22 @@ both bound to one bucket.  Queues and logs are in a bucket of their own, so that
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import xxhash
 from msgspec import Struct
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, ConfigError
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.store import codec
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 if TYPE_CHECKING:
     from crdtsync import Bucket, Client, Node
 
+T = TypeVar("T")
 FORMAT = 2  # the latest.  A cluster stays at format 1 until all its hubs can read this one; see `runtime/upgrade.py`
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
@@ -147,6 +148,11 @@ class Rows:
         packed = self.bucket.lwwregister(key).value
         return default if packed is None else codec.unpack(packed)
 
+    def load(self, key: str, decode: Callable[[bytes], T]) -> T | None:
+        """`decode` is from `codec.decoder`."""
+        packed = self.bucket.lwwregister(key).value
+        return None if packed is None else decode(packed)
+
     def packed(self, prefix: str, keys: Iterable[str]) -> list[bytes | None]:
         """Many rows, still packed.  Threads that read them one by one would take turns at the store's lock for each."""
         names = [prefix + key for key in keys]
@@ -163,8 +169,7 @@ class Rows:
 
     def delete_all(self, keys: Iterable[str]) -> None:
         """In batches of bounded size."""
-        remaining = iter(keys)
-        while some := list(itertools.islice(remaining, 500)):
+        for some in chunks(keys, 500):
             with self.bucket.batch():
                 for key in some:
                     self.delete(key)

@@ -95,7 +95,7 @@ class Worker(Task):
         self.term = current_term.get()  # of its role.  Set it before `start`; a thread that another makes inherits it
         self.guard: Guard | None = None  # of its system, if that can tell who it is.  Set it before `start`
         self.stand_in: Connector | None = None  # while it is set, `connector` returns it
-        self.has_record: Callable[[Flow, str], bool] = self._has_record  # for its connector
+        self.has_record: Callable[[Flow, str], bool] = lambda flow, key: has_record(context.store, flow.entity, key)
         self._job, self._stopping = job, threading.Event()
         self._connector: Connector | None = None
 
@@ -132,9 +132,6 @@ class Worker(Task):
     @property
     def _is_in_doubt(self) -> bool:
         return self.guard is not None and bool(self.guard.doubt)
-
-    def _has_record(self, flow: Flow, key: str) -> bool:
-        return has_record(self.context.store, flow.entity, key)
 
     @property
     def stopping(self) -> bool:

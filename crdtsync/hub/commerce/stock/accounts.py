@@ -29,8 +29,7 @@ _decode = codec.decoder(ByField)
 
 
 def stored_accounts(store: State, entity: str, link_prefix: str, key: str) -> ByField:
-    (row,) = store.rows.packed(accounts_prefix(entity, link_prefix), [key])
-    return {} if row is None else _decode(row)
+    return store.rows.load(accounts_prefix(entity, link_prefix) + key, _decode) or {}
 
 
 def all_accounts(store: State, entity: str, link_prefix: str) -> Iterator[tuple[str, ByField]]:

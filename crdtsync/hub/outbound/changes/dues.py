@@ -161,7 +161,8 @@ class DueChanges:
         if batch.refusals:
             with self._lock:  # or a letter could bring back the values of a record that has just been erased
                 self._go_on()
-                self._progress.add_letters(batch.refusals)
+                for refusal in batch.refusals:
+                    self._progress.add_letter(refusal)
         self._progress.advance(batch.positions)
         self._batch = None
         if self._opened is not None and self._replays is not None and not self._replays:
@@ -207,11 +208,12 @@ class DueChanges:
 
     def confirm(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
         assert self._batch is not None
+        select = self._route.mapper.select
         for item, result in zip(items, results, strict=True):
             if result.status == "ok":
                 del self._batch.unsent[item.write.key]
             elif result.status == "rejected":
                 step, _ = self._batch.unsent.pop(item.write.key)
-                old, new = (None if each is None else self._items.selected(each) for each in (step.before, step.after))
+                old, new = (None if each is None else select(each) for each in (step.before, step.after))
                 reason = self.failures.scrub(result.reason, item, Item(item.write, old or {}))
                 self._batch.refusals.append(Refusal(step, reason, attempts[step.key], {"old": old, "new": new}))

@@ -24,15 +24,11 @@ class ChangeItems:
         """None if the flow leaves the step out."""
         write = Write(step.key, {}, {}, {}, id=f"{self._id}-{step.id}", version=step.version, time=step.time)
         write.correlation = step.correlation
-        values = self.selected(step.after or step.before or {})
+        values = self._mapper.select(step.after or step.before or {})
         try:
             return Item(write, values) if self._fill(write, step) else None
         except (Invalid, ValueError) as error:
             return Item(write, values, error=str(error))
-
-    def selected(self, record: Values) -> Values:
-        """The fields that the flow sends, still sealed."""
-        return self._mapper.select(record)
 
     def _fill(self, write: Write, step: Step) -> bool:
         """Returns whether the flow sends it."""

@@ -7,7 +7,6 @@ until a person drops it.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
@@ -83,14 +82,10 @@ class Progress:
         self._write(self._loss(text))
 
     def _loss(self, reason: str) -> dict[str, Any]:
-        flow = self._flow
-        id = dead_letters.delivery_id(flow, f"\0{self._store.clock.unique_id()}")
+        flow, clock = self._flow, self._store.clock
+        letter = dead_letters.delivery(clock.time(), flow, f"\0{clock.unique_id()}", reason=reason, lost=True)
         log.warning("%s: %s", flow.name, reason)
-        return {
-            state.DEAD_LETTERS + id: dead_letters.letter(
-                id, self._store.clock.time(), "delivery", flow.system, flow, reason=reason, lost=True
-            )
-        }
+        return {state.DEAD_LETTERS + letter["id"]: letter}
 
     def advance(self, positions: dict[str, Position]) -> None:
         """All changes up to these positions are sent, or dead letters."""
@@ -102,19 +97,14 @@ class Progress:
         ends = self._log.ends(self._flow.entity)
         self.cursor.positions = {name: position for name, position in self.cursor.positions.items() if name in ends}
 
-    def add_letters(self, refusals: Sequence[Refusal]) -> None:
-        for refusal in refusals:
-            self._add_letter(refusal)
-
-    def _add_letter(self, refusal: Refusal) -> None:
+    def add_letter(self, refusal: Refusal) -> None:
         flow, step = self._flow, refusal.step
         # `forget` looks for the letter of an erasure by the record's key.
-        id = dead_letters.delivery_id(flow, step.key if step.kind == "erase" else f"\0{step.id}")
+        about = step.key if step.kind == "erase" else f"\0{step.id}"
+        letter = dead_letters.delivery(self._store.clock.time(), flow, about, key=step.key, attempts=refusal.attempts)
+        id = letter["id"]
         log.warning("%s: a change of %s:%s is dead letter %s: %s", flow.name, flow.entity, step.key, id, refusal.reason)
-        letter = dead_letters.letter(
-            id, self._store.clock.time(), "delivery", flow.system, flow, key=step.key, correlation=step.correlation
-        )
-        letter |= {"reason": refusal.reason, "attempts": refusal.attempts, "payload": refusal.payload}
+        letter |= {"reason": refusal.reason, "correlation": step.correlation, "payload": refusal.payload}
         self._store.rows.put(state.DEAD_LETTERS + id, letter | {"change": codec.pack(step)})
 
     def _write(self, rows: dict[str, Any]) -> None:

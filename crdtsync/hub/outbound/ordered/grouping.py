@@ -104,7 +104,8 @@ class Grouping(Batches):
         tables, flows = self._read_tables(), list(active)
         if len(with_news) < len(active) and not self.finder.needs_all:
             names = {name for each in with_news for name in tables.neighbours(each.flow.name)}
-            parts = {part for each in active if each.flow.name in names for part in self._parts_of(each)}
+            entities = (each.flow.entity for each in active if each.flow.name in names)
+            parts = set[str]().union(*map(self._compounds.parts_of, entities))
             # Another node's changes can arrive at any moment, and a window must not have only a part of them.
             is_exposed = not self._pipeline.layouts.standing.alone
             flows = [
@@ -113,9 +114,6 @@ class Grouping(Batches):
                 if each.flow.name in names or each.flow.entity in parts or (is_exposed and each.dues.cursor)
             ]
         return sorted(flows, key=lambda each: tables.place[each.flow.name])
-
-    def _parts_of(self, whole: Delivery) -> Set[str]:
-        return self._compounds.parts_of(whole.flow.entity)
 
     # -- delivering
 
@@ -152,9 +150,8 @@ class Grouping(Batches):
         statuses = {result.status for part in batch.parts.values() for result in part.results.values()}
         if "ok" in statuses:
             self._retries.notice_write()
-        if self._clock.monotonic() > self._tables_read_at + (
-            DOUBTED_SECONDS if statuses - {"ok"} else CATALOGUE_SECONDS
-        ):
+        kept_for = DOUBTED_SECONDS if statuses - {"ok"} else CATALOGUE_SECONDS
+        if self._clock.monotonic() > self._tables_read_at + kept_for:
             self._tables = None
 
     def advance(self, dues: Dues) -> None:

@@ -16,6 +16,7 @@ from typing import Protocol
 
 from crdtsync.hub.connector import Connector, TransactionRefused, Unavailable
 from crdtsync.hub.core.pages import Invalid, Item
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.outbound.batches import Attempts, Batch, Dues, Part
 from crdtsync.hub.outbound.delivery import Delivery
 from crdtsync.hub.outbound.ordered import detours
@@ -90,19 +91,15 @@ class Transaction(Batch):
             whole = self.parts[flow].delivery
             if not (entities := self._compounds.parts_of(whole.flow.entity)):
                 continue
-            parts = [part for part in self.parts.values() if part.delivery.flow.entity in entities]
-            if all(
-                each.dues.cursor is not None and each.first_copy.is_done
-                for each in (whole, *(p.delivery for p in parts))
-            ):
+            parts = {name: part for name, part in self.parts.items() if part.delivery.flow.entity in entities}
+            flows = [whole, *(part.delivery for part in parts.values())]
+            if all(each.dues.cursor is not None and each.first_copy.is_done for each in flows):
                 continue  # a window has them whole
             created = [item.write.key for item in items if item.intent is None or item.intent.creates]
             elements = self._compounds.elements(whole.flow.entity, created)
-            for part in parts:
+            for name, part in parts.items():
                 rows = part.due.rewinder.rows_of_parents if part.due.rewinder else None
-                added[part.delivery.flow.name] += part.plan(
-                    elements.get(part.delivery.flow.entity, []), rows, force=False
-                )
+                added[name] += part.plan(elements.get(part.delivery.flow.entity, []), rows, force=False)
         return added
 
     def _parent_keys(self, children: Items, is_wanted: Callable[[Delivery], bool]) -> dict[str, set[str]]:
@@ -187,12 +184,11 @@ class Transaction(Batch):
                 self._send(part, [item for item in part.items if item.write.key in rejected] if rejected else [])
 
     def _send(self, part: Part, items: list[Item]) -> None:
-        flow, size = part.delivery.flow.name, part.delivery.size
+        flow = part.delivery.flow.name
         if held := self._cascades.held(flow, items, self.parts):
             part.results |= held
             items = [item for item in items if item.write.key not in held]
-        for start in range(0, len(items), size):
-            batch = items[start : start + size]
+        for batch in chunks(items, part.delivery.size):
             if detoured := self._detoured[flow]:
                 batch = [detours.sequel(item) if item.write.key in detoured else item for item in batch]
             results = part.delivery.send(batch)
@@ -249,12 +245,9 @@ class Transaction(Batch):
             self._send_preliminary(part, batch)
 
     def _send_preliminary(self, part: Part, items: list[Item]) -> None:
-        for start in range(0, len(items), part.delivery.size):
-            batch = items[start : start + part.delivery.size]
-            results = zip(batch, part.delivery.send(batch), strict=True)
-            self._detoured[part.delivery.flow.name].update(
-                item.write.key for item, each in results if each.status == "ok"
-            )
+        for batch in chunks(items, part.delivery.size):
+            written = zip(batch, part.delivery.send(batch), strict=True)
+            self._detoured[part.delivery.flow.name] |= {item.write.key for item, each in written if each.status == "ok"}
 
     def _write_first_rows(self) -> None:
         """`_write_rows` for all items, in which many rows that refer to a later table take their detour at once.
