@@ -7,8 +7,9 @@ flow sends the nulls again with every change, so the fields are noted, until the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from copy import deepcopy
+from functools import reduce
 from typing import Any
 
 from crdtsync.hub.connector import Event, Notes, Write
@@ -27,23 +28,23 @@ def is_two_way(flow: Flow, flows: Sequence[Flow]) -> bool:
 
 class KeptValues:
     def __init__(self, flow: Flow, flows: Sequence[Flow], notes: Notes) -> None:
-        self._two_way, self._notes, self._flow = is_two_way(flow, flows), notes, flow
+        self.flow, self.is_two_way, self._notes = flow, is_two_way(flow, flows), notes
 
     def not_found(self, write: Write) -> None:
         """Note whether a product that appears later is the staff's.  Call it before a creation is sent."""
         name = self._name("is foreign", write.key)
-        if write.is_first or (self._flow.creates and self._notes.get(name)):
-            self._notes.put(name, not self._flow.creates)
+        if write.is_first or (self.flow.creates and self._notes.get(name)):
+            self._notes.put(name, not self.flow.creates)
 
     def changes(self, write: Write, ref: Any, present: Data) -> Data:
         """What to send of a write without a reference, which has found the product `ref` with the data `present`."""
         if (kept := self._kept(write, ref, present)) is None:
             return write.changed
-        if not self._two_way:
+        if not self.is_two_way:
             name = self._name("kept in", ref)
             if (noted := self._notes.get(name)) is None or len(kept) != len(noted):
                 self._notes.put(name, [list(path) for path in kept])
-        return _without(write.changed, kept)
+        return reduce(without, kept, write.changed)
 
     def shown(self, write: Write, found: Event) -> Data:
         """The data of the product that a write has found, with nulls for the values that it would leave alone."""
@@ -55,7 +56,7 @@ class KeptValues:
     def _kept(self, write: Write, ref: Any, present: Data) -> list[Path] | None:
         """None for a product that the flow has created."""
         nulls = list(_nulls(write.changed))
-        if self._two_way:
+        if self.is_two_way:
             return nulls
         if (noted := self._notes.get(self._name("kept in", ref))) is not None:
             return [path for path in nulls if list(path) in noted]
@@ -65,7 +66,7 @@ class KeptValues:
 
     def hide(self, events: list[Event]) -> None:
         """Show the kept values of a scan as null, or verification would take them for differences."""
-        for event in () if self._two_way else events:
+        for event in () if self.is_two_way else events:
             _set_null(event.data, self._notes.get(self._name("kept in", event.ref)) or ())
 
     def _is_foreign(self, write: Write) -> bool:
@@ -74,7 +75,7 @@ class KeptValues:
         return write.is_first if noted is None else bool(noted)
 
     def _name(self, kind: str, subject: Any) -> str:
-        return f"{self._flow.entity} {kind} {subject}"
+        return f"{self.flow.entity} {kind} {subject}"
 
 
 def _nulls(data: Data, above: Path = ()) -> Iterator[Path]:
@@ -97,8 +98,10 @@ def _value(data: Any, path: Sequence[str]) -> Any:
     return data
 
 
-def _without(data: Data, paths: Collection[Path]) -> Data:
-    rest = {name: value for name, value in data.items() if (name,) not in paths}
-    for name in {path[0] for path in paths if len(path) > 1}:
-        rest[name] = _without(data[name], [path[1:] for path in paths if path[0] == name])
-    return rest
+def without(data: Data, path: Path) -> Data:
+    """The data without the field at a path.  It is not changed in place."""
+    if not path or path[0] not in data:
+        return data
+    if len(path) > 1 and isinstance(data[path[0]], dict):
+        return data | {path[0]: without(data[path[0]], path[1:])}
+    return {name: value for name, value in data.items() if name != path[0]}

@@ -13,7 +13,7 @@ from typing import Any
 from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.connectors.kept_values import KeptValues
-from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings, whole_customers
+from crdtsync.hub.connectors.shopify import bulk, checks, queries, settings
 from crdtsync.hub.connectors.shopify.api import Api
 from crdtsync.hub.connectors.shopify.completion import completed
 from crdtsync.hub.connectors.shopify.customers import CustomerWriter
@@ -53,7 +53,7 @@ class Shopify(Connector):
         self.api = Api(self.settings, folder)
         self.reader = Reader(self.api, self.usage)
         self.webhooks = Webhooks(self.settings, self.usage)
-        self.products = ProductWriter(self.reader)
+        self.products, self.customers = ProductWriter(self.reader), CustomerWriter(self.reader)
         self.needs_sku = any(flow.resource == "products" and "sku" in flow.key_paths for flow in flows)
         self.written = {flow.resource for flow in flows if flow.outbound}
 
@@ -120,16 +120,14 @@ class Shopify(Connector):
             count = self.api.query(queries.VARIANT_COUNT)["productVariantsCount"]["count"]
             total = count if count < BULK_FROM else None  # Shopify stops counting there
             in_bulk = count >= BULK_FROM if flow.options.bulk is None else flow.options.bulk
-        pages = (
-            bulk.scan(self.reader, position, total)
-            if in_bulk
-            else self.reader.scan(flow.resource, position or "0", total)
-        )
-        kept = KeptValues(flow, self.flows, self.stored_notes)
+        if in_bulk:
+            pages = bulk.scan(self.reader, position, total)
+        else:
+            pages = self.reader.scan(flow.resource, position or "0", total)
         for page in pages:
             page.events = self._adapted(page.events)
             if flow.resource == "products":
-                kept.hide(page.events)
+                self._kept(flow).hide(page.events)
             yield page
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
@@ -146,28 +144,26 @@ class Shopify(Connector):
             case "order_notes":
                 return write_notes(self.api, flow, writes)
             case "customers":
-                return CustomerWriter(self.reader).write(writes, creates=flow.creates)
+                return self.customers.write(writes, creates=flow.creates)
         if writes and writes[0].previous is not None:
             return rename(self.products, writes)
         paths = (path for _, path in written_paths(flow))
         tracked = [".".join(path) for path in paths if path == ("stock",) or (len(path) == 2 and path[0] == "levels")]
-        kept = KeptValues(flow, self.flows, self.stored_notes)
-        return self.products.write(writes, kept, creates=flow.creates, tracked=tracked)
+        return self.products.write(writes, self._kept(flow), creates=flow.creates, tracked=tracked)
 
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
         if flow.resource == "products":
-            return self._variants(flow).look_up(writes)
+            return Variants(self.products, self._kept(flow)).look_up(writes)
         if flow.resource == "customers":
-            return whole_customers.look_up(self.reader, writes)
+            return self.customers.look_up(writes)
         raise NotImplementedError(f"{flow.name} only adds to orders.")
 
     def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
-        if flow.resource == "products":
-            return self._variants(flow).put_back(contents)
-        return whole_customers.put_back(self.reader, contents)
+        writer = Variants(self.products, self._kept(flow)) if flow.resource == "products" else self.customers
+        return [writer.put_back(content) for content in contents]
 
-    def _variants(self, flow: Flow) -> Variants:
-        return Variants(self.products, flow, KeptValues(flow, self.flows, self.stored_notes))
+    def _kept(self, flow: Flow) -> KeptValues:
+        return KeptValues(flow, self.flows, self.stored_notes)
 
     def close(self) -> None:
         self.api.http.close()

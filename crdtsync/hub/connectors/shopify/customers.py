@@ -1,21 +1,36 @@
-"""Writes customers.  Email addresses and phone numbers are unique in a shop, so a repeat finds the one it created."""
+"""Writes customers, and puts them back as they were.
+
+Email addresses and phone numbers are unique in a shop, so a repeat finds the one it created.  Only a customer whom the
+hub has deleted is created again, with a new id.  Shopify may have erased any other on request.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TypedDict
 
 from crdtsync.hub.connector import Event, Result, Write
+from crdtsync.hub.connectors.shopify import extras
 from crdtsync.hub.connectors.shopify.api import InvalidInput, Node
 from crdtsync.hub.connectors.shopify.mutations import Call, Mutation, Task
 from crdtsync.hub.connectors.shopify.reader import Reader
 from crdtsync.hub.connectors.shopify.records import CUSTOMER_FIELDS, gid, is_id, text
+from crdtsync.hub.kit.whole_rows import WholeRow
 
 DELETE = Mutation("customerDelete", {"input": "CustomerDeleteInput!"})
 
 
 def saving(name: str, fields: str) -> Mutation:
     return Mutation(name, {"input": "CustomerInput!"}, f"customer {{ {fields} }}")
+
+
+class Content(TypedDict):
+    """Of a `WholeRow`."""
+
+    data: Node
+    written: list[str]  # the fields that the write may have changed
+    deleted: Node | None  # what a deletion takes along
 
 
 @dataclass(eq=False)
@@ -53,7 +68,7 @@ class CustomerWriter:
         return [each.result for each in customers]
 
     def _write(self, customers: list[Customer], creates: bool) -> None:
-        self.locate(customers)
+        self._locate(customers)
         new: list[Call[Customer]] = []
         changed: list[Call[Customer]] = []
         deleted: list[Call[Customer]] = []
@@ -65,10 +80,10 @@ class CustomerWriter:
                 deleted += [([each], {"input": {"id": event.ref}})] if event else []
             elif event:
                 if changes := _changes(each, event):
-                    changed.append(([each], {"input": {"id": event.ref, **customer_input(changes)}}))
+                    changed.append(([each], {"input": {"id": event.ref, **_input(changes)}}))
             elif creates and each.contact:
                 values = {name: value for name, value in each.values.items() if value}
-                new.append(([each], {"input": customer_input(values)}))
+                new.append(([each], {"input": _input(values)}))
             elif creates:
                 each.fail("rejected", "A new customer needs an `email` or a `phone`, by which a repeat can find it.")
         for name, calls in (("customerCreate", new), ("customerUpdate", changed)):
@@ -78,16 +93,15 @@ class CustomerWriter:
             assert each.result.event
             each.result.event = self._reader.gone("customers", each.result.event.ref)
 
-    def locate(self, customers: list[Customer]) -> None:
+    def _locate(self, customers: list[Customer]) -> None:
         """One that has an id and is gone is not created again: Shopify may have erased it on request."""
         known = {each: each.id for each in customers if each.id}
         found = self._api.lookup(self._reader.customers.by_id, list(known.values()))
         for (each, id), node in zip(known.items(), found, strict=True):
             each.result.event = self._reader.customer(node) if node else self._reader.gone("customers", id)
             if not node and not each.write.deleted:
-                each.fail(
-                    "stale" if each.write.ref else "rejected", f"Shopify has no customer {id}. It may be deleted."
-                )
+                reason = f"Shopify has no customer {id}. It may be deleted."
+                each.fail("stale" if each.write.ref else "rejected", reason)
         for each in customers:
             if each not in known and each.contact:
                 try:
@@ -97,6 +111,33 @@ class CustomerWriter:
                     continue
                 if node := data["customerByIdentifier"]:
                     each.result.event, each.by_contact = self._reader.customer(node), True
+
+    def look_up(self, writes: Sequence[Write]) -> list[WholeRow | None]:
+        customers, rows = [Customer(write) for write in writes], {}
+        self._locate(customers)
+        found = {each: event for each in customers if (event := each.result.event) and not event.deleted}
+        deleted = extras.read(self._api, extras.CUSTOMER, [found[each].ref for each in found if each.write.deleted])
+        for each, event in found.items():
+            written = [name for name in each.values if name in each.write.changed]
+            rows[each] = WholeRow(event.data, Content(data=event.data, written=written, deleted=deleted.get(event.ref)))
+        return [rows.get(each) for each in customers]
+
+    def put_back(self, content: Content) -> Result:
+        data, deleted = content["data"], content["deleted"]
+        if deleted is None:
+            values = {name: data.get(name) for name in content["written"]}
+            (result,) = self.write([Write(data["id"], {"id": data["id"]}, values, values)], creates=False)
+            return Result(result.status, result.reason)
+        values = {name: data[name] for name in CUSTOMER_FIELDS if data.get(name)}
+        by_id, by_contact = (Customer(Write(data["id"], key, values, values)) for key in ({"id": data["id"]}, {}))
+        self._locate([by_id, by_contact])
+        present = [event.ref for each in (by_id, by_contact) if (event := each.result.event) and not event.deleted]
+        input = _input(values) | {"note": data.get("note"), "tags": deleted["tags"]}
+        input |= {"taxExempt": deleted["taxExempt"]} | ({"id": present[0]} if present else {})
+        mutation = saving("customerUpdate" if present else "customerCreate", "id")
+        for _, payload in mutation.run(self._api, [([by_contact], {"input": input})]):
+            extras.set_metafields(self._api, by_contact, payload["customer"]["id"], deleted)
+        return Result(by_contact.result.status, by_contact.result.reason)
 
 
 def _changes(customer: Customer, event: Event) -> Node:
@@ -113,5 +154,5 @@ def _changes(customer: Customer, event: Event) -> Node:
     return changes
 
 
-def customer_input(values: Node) -> Node:
+def _input(values: Node) -> Node:
     return {CUSTOMER_FIELDS[name]: value for name, value in values.items()}

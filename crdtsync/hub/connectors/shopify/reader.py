@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain
 from typing import Any
 
@@ -99,9 +98,7 @@ class Reader:
         return records.customer_from_node(node, self.usage.customer_metafields)
 
     def gone(self, resource: str, id: str) -> Event:
-        event = records.deletion(resource, id, self.api.now)
-        event.current = True
-        return event
+        return records.deletion(resource, id, self.api.now, current=True)
 
     def variants(self, ids: Sequence[str]) -> list[Event | None]:
         asked = self.variant_queries
@@ -140,11 +137,8 @@ class Reader:
         if resource == "customers":
             return self.customers.search, "customers", lambda nodes: list(map(self.customer, nodes))
         asked = self.variant_queries
-        return (
-            asked.search,
-            "productVariants",
-            lambda nodes: [records.variant_from_node(node, asked.shape) for node in nodes],
-        )
+        translate = partial(records.variant_from_node, shape=asked.shape)
+        return asked.search, "productVariants", lambda nodes: list(map(translate, nodes))
 
     def _feed(self, feed: str) -> tuple[str, Callable[[list[Node]], Iterable[list[Event]]]]:
         """The search for a feed's changes, and what makes pages of events of its nodes."""
@@ -169,5 +163,4 @@ class Reader:
 
 def _deletions(nodes: list[Node]) -> Iterator[list[Event]]:
     """They are `current`, because an id never returns: a read from the same second was made before the deletion."""
-    events = [records.deletion("products", node["subjectId"], seconds(node["createdAt"])) for node in nodes]
-    yield [replace(event, current=True) for event in events]
+    yield [records.deletion("products", node["subjectId"], seconds(node["createdAt"]), current=True) for node in nodes]

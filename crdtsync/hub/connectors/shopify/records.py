@@ -96,16 +96,12 @@ def whole(value: Any) -> int:
     return int(amount)
 
 
-def _lower(value: Any) -> str:
-    return str(value).lower()
-
-
 FORMS: dict[str, Callable[[Any], Any]] = {
     "price": money,
     "compare_at_price": money,
     "tags": tags,
     "stock": whole,
-    "status": _lower,
+    "status": lambda value: str(value).lower(),
 }
 
 
@@ -116,11 +112,10 @@ def canonical(field: str, value: Any) -> Any:
 
 def variant_event(product: Node, variant: Node, stock: int | None, stock_updated: str | None = None) -> Event:
     product, sku = {**product, "description": product.get("body_html")}, text(variant.get("sku"))
+    shared = (*PRODUCT_FIELDS, "tags", "handle")
     data = {
         "sku": sku,
-        **{
-            field: canonical(field, product[field]) for field in (*PRODUCT_FIELDS, "tags", "handle") if field in product
-        },
+        **{field: canonical(field, product[field]) for field in shared if field in product},
         **{field: canonical(field, variant[field]) for field in VARIANT_FIELDS if field in variant},
         "variant_title": variant.get("title"),
         "variant_id": number(variant["id"]),
@@ -208,7 +203,7 @@ def customer_from_node(node: Node, names: Sequence[metafields.Name]) -> Event:
     return event
 
 
-def deletion(resource: str, id: str, version: float) -> Event:
+def deletion(resource: str, id: str, version: float, *, current: bool = False) -> Event:
     """The deletion of all records that were seen under a global id."""
     data = {} if resource == "products" else {"id": number(id)}
-    return Event(resource, data, deleted=True, time=version, version=version, aliases=[id])
+    return Event(resource, data, deleted=True, time=version, version=version, current=current, aliases=[id])

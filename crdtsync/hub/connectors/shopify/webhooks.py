@@ -20,6 +20,7 @@ from crdtsync.hub.kit import jsontext
 
 ABOUT_ORDERS = ("refunds", "returns", "fulfillment_orders", "reverse_fulfillment_orders")
 RESOURCES = {"inventory_levels": "products", **dict.fromkeys(ABOUT_ORDERS, "orders")}  # others start with theirs
+KINDS = {"products": "Product", "orders": "Order", "customers": "Customer"}  # in global ids
 COMPLETE_ORDERS = ("create", "updated", "cancelled", "paid", "fulfilled", "partially_fulfilled")
 COMPLETE_CUSTOMERS = ("create", "update", "enable", "disable")
 DUTIES = {
@@ -73,18 +74,15 @@ class Webhooks:
         if resource not in self.usage.inbound and topic not in DUTIES and topic != "customers/redact":
             return Receipt()
         body, action = jsontext.loads(content), topic.partition("/")[2]
-        deleted = int(triggered)
         match topic:
             case "products/create" | "products/update":
                 return self._product(body)
-            case "products/delete":
-                return Receipt([records.deletion(resource, gid("Product", body["id"]), deleted)])
+            case "orders/delete" if self.usage.movements:  # deleting an order does not restock it
+                return Receipt()
+            case "products/delete" | "orders/delete" | "customers/delete":
+                return Receipt([_deletion(resource, body["id"], int(triggered))])
             case "inventory_levels/update" | "inventory_levels/connect":
                 return self._level(body)
-            case "orders/delete" if not self.usage.movements:  # deleting an order does not restock it
-                return Receipt([records.deletion(resource, gid("Order", body["id"]), deleted)])
-            case "customers/delete":
-                return Receipt([records.deletion(resource, gid("Customer", body["id"]), deleted)])
             case "customers/redact":
                 return self._redact(body, triggered)
             case "customers/data_request" | "shop/redact":
@@ -137,14 +135,16 @@ class Webhooks:
     def _redact(self, body: Node, triggered: float) -> Receipt:
         events = []
         if "customers" in self.usage.inbound and (customer := body["customer"]).get("id"):  # a guest has no id
-            events.append(records.deletion("customers", gid("Customer", customer["id"]), triggered))
+            events.append(_deletion("customers", customer["id"], triggered))
         if self.usage.order_records:
-            events += [
-                records.deletion("orders", gid("Order", id), triggered) for id in body.get("orders_to_redact") or ()
-            ]
+            events += [_deletion("orders", id, triggered) for id in body.get("orders_to_redact") or ()]
         for event in events:
             event.erase = True
         return Receipt(events)
+
+
+def _deletion(resource: str, id: object, version: float) -> Event:
+    return records.deletion(resource, gid(KINDS[resource], id), version)
 
 
 def _triggered(request: Request) -> float:

@@ -13,12 +13,13 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
 from crdtsync.hub.connectors.woocommerce import clock_changes
 from crdtsync.hub.connectors.woocommerce.events import Item, modified
 from crdtsync.hub.connectors.woocommerce.settings import Settings
 from crdtsync.hub.kit import jsontext
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 
 PAGE = 100  # the most items in a page or a batch
@@ -39,10 +40,15 @@ class Refused(Unavailable):
         super().__init__(message, retry_after=response.retry_after)
         self.status, self.code = response.status, code
 
-    @property
-    def is_about_the_item(self) -> bool:
-        """Whether it is about what was written, so that other writes can succeed."""
-        return self.status in (400, 409, 410, 413) or is_gone(self.code)
+    def rejection(self, *codes: str) -> Result:
+        """The result of a write whose item is at fault, as it also is with these codes.  Any other error is raised."""
+        if self.status in (400, 409, 410, 413) or is_gone(self.code) or self.code in codes:
+            return Result("rejected", str(self))
+        raise self
+
+
+class Gone(Refused):
+    """The shop says that the object does not exist."""
 
 
 def is_gone(code: str) -> bool:
@@ -86,10 +92,8 @@ class Api:
         """An item, even one in the trash.  None if the shop says that it does not exist."""
         try:
             item: Item = self.call("GET", path, query)
-        except Refused as error:
-            if is_gone(error.code):
-                return None
-            raise
+        except Gone:
+            return None
         return item
 
     def refunds(self, order_id: int) -> list[Item]:
@@ -147,13 +151,11 @@ class Api:
 
     def by_id(self, path: str, ids: Sequence[int], query: Mapping[str, Any] | None = None) -> dict[int, Item]:
         """The items with these ids that exist and are not in the trash."""
-        chunks = (",".join(map(str, ids[start : start + PAGE])) for start in range(0, len(ids), PAGE))
+        lists = (",".join(map(str, some)) for some in chunks(ids, PAGE))
         try:
-            pages = [self.page(path, {**(query or {}), "include": chunk})[0] for chunk in chunks]
-        except Refused as error:
-            if is_gone(error.code):  # the parent of variations
-                return {}
-            raise
+            pages = [self.page(path, {**(query or {}), "include": text})[0] for text in lists]
+        except Gone:  # the parent of variations
+            return {}
         return {item["id"]: item for items in pages for item in items}
 
     def changed(self, path: str, query: Mapping[str, Any], since: int, until: int) -> Iterator[list[Item]]:
@@ -198,7 +200,8 @@ class Api:
             return content, response
         failed, advice = f"{method} {url} returned {response.status}", _advice(url, response)
         if isinstance(content, dict) and "code" in content:
-            raise Refused(f"{failed}: {content.get('message')} {advice}".strip(), response, str(content["code"]))
+            kind = Gone if is_gone(code := str(content["code"])) else Refused
+            raise kind(f"{failed}: {content.get('message')} {advice}".strip(), response, code)
         raise Unavailable(f"{failed} without JSON. {advice}".strip(), retry_after=response.retry_after)
 
     def _signed(self, method: str, url: str, query: Mapping[str, Any]) -> dict[str, Any]:

@@ -184,10 +184,9 @@ class WooCommerce(Connector):
         return self.can("scan") and flow.resource in QUERIES and not flow.movements
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
-        kept = KeptValues(flow, self.flows, self.stored_notes)
         for page in self.reader.scan(flow, position):
             if flow.resource == "products":
-                kept.hide(page.events)
+                self._kept(flow).hide(page.events)
             yield page
 
     def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
@@ -205,8 +204,7 @@ class WooCommerce(Connector):
         if flow.resource == "customers":
             return whole_rows.look_up_customers(self._customer_writer(flow), flow, writes)
         if flow.resource == "products":
-            kept = KeptValues(flow, self.flows, self.stored_notes)
-            return whole_rows.look_up_products(self.api, self._product_writer(flow), kept, flow, writes)
+            return whole_rows.look_up_products(self.api, self._product_writer(flow), self._kept(flow), writes)
         raise NotImplementedError(f"{flow.name} only adds to orders.")
 
     def cascaded_rows(self, flow: Flow, writes: Sequence[Write]) -> Iterator[CascadedRows]:
@@ -214,15 +212,16 @@ class WooCommerce(Connector):
             yield from whole_rows.cascaded_variations(self.api, self._product_writer(flow), writes)
 
     def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
-        put = whole_rows.put_back_customers if flow.resource == "customers" else whole_rows.put_back_products
-        return put(self.api, contents)
+        return whole_rows.put_back(self.api, flow, contents)
 
     def _customer_writer(self, flow: Flow) -> CustomerWriter:
         return CustomerWriter(self.api, flow, two_way=is_two_way(flow, self.flows))
 
     def _product_writer(self, flow: Flow) -> Writer:
-        kept, two_way = KeptValues(flow, self.flows, self.stored_notes), is_two_way(flow, self.flows)
-        return Writer(self.api, self.reader, flow, kept, two_way=two_way, has_record=self.has_record)
+        return Writer(self.api, self.reader, self._kept(flow), self.has_record)
+
+    def _kept(self, flow: Flow) -> KeptValues:
+        return KeptValues(flow, self.flows, self.stored_notes)
 
     def close(self) -> None:
         self.api.http.close()

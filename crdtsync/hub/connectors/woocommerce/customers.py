@@ -34,9 +34,8 @@ class CustomerWriter:
         try:
             return self._apply(write)
         except Refused as error:
-            if not (error.is_about_the_item or error.code in FORBIDDEN):
-                raise
-            return Result("rejected", f"{error} {LOGIN_ADVICE}" if error.code == NEEDS_LOGIN else str(error))
+            result = error.rejection(*FORBIDDEN)
+            return Result("rejected", f"{error} {LOGIN_ADVICE}") if error.code == NEEDS_LOGIN else result
 
     def present(self, write: Write) -> Item | None:
         """The account that a write is for."""
@@ -47,10 +46,8 @@ class CustomerWriter:
         (number, email), present = _number_and_email(write), self.present(write)
         if present is None:
             return self._absent(write, number, email)
-        if present.get("role") in STAFF:
-            reason = (
-                f"User {present['id']} has the role {present['role']}, and the hub does not change the site's staff."
-            )
+        if (role := present.get("role")) in STAFF:
+            reason = f"User {present['id']} has the role {role}, and the hub does not change the site's staff."
             return Result("rejected", f"{reason} Edit the account in WordPress.")
         if write.deleted:
             self._api.call("DELETE", f"customers/{present['id']:d}", {"force": "true"})

@@ -11,12 +11,8 @@ from typing import Any
 from crdtsync.hub.connector import Event, Notes
 
 
-def without_duplicates(events: list[Event], notes: Notes, read: Callable[[Sequence[Any]], list[Event]]) -> list[Event]:
-    """The events, with an error in place of each product that has another's SKU.  `read` takes references."""
-    return [_checked(event, notes, read) for event in events]
-
-
-def _checked(event: Event, notes: Notes, read: Callable[[Sequence[Any]], list[Event]]) -> Event:
+def unless_duplicate(event: Event, notes: Notes, read: Callable[[Sequence[Any]], list[Event]]) -> Event:
+    """The event, or an error in place of a product that has another's SKU.  `read` takes references."""
     if event.resource != "products" or event.deleted or event.error or not (sku := event.data.get("sku")):
         return event
     name = f"owner of {sku}"

@@ -56,9 +56,7 @@ class OrderWriter:
         except Rejected as error:
             return Result("rejected", str(error))
         except Refused as error:
-            if not error.is_about_the_item:
-                raise
-            return Result("rejected", str(error))
+            return error.rejection()
         return Result()
 
     def _order(self, data: Item) -> Item:

@@ -9,8 +9,8 @@ from functools import lru_cache, partial
 from typing import Any
 
 from crdtsync.hub.connector import Event, Notes, Page
-from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, after, is_gone, path_of
-from crdtsync.hub.connectors.woocommerce.duplicates import without_duplicates
+from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Gone, after, path_of
+from crdtsync.hub.connectors.woocommerce.duplicates import unless_duplicate
 from crdtsync.hub.connectors.woocommerce.events import Item, as_current, deletion, is_record, modified, translate
 from crdtsync.hub.connectors.woocommerce.order_events import OrderEvents
 from crdtsync.hub.spec import Flow
@@ -94,10 +94,8 @@ class Reader:
     def _variations(self, parent: Item, query: dict[str, str]) -> list[Event]:
         try:
             items = list(self._api.all(path_of("products", parent["id"]), query))
-        except Refused as error:
-            if is_gone(error.code):
-                return []
-            raise
+        except Gone:
+            return []
         return [translate("products", item, parent) for item in items]
 
     def _finished(self, events: list[Event], now: int) -> list[Event]:
@@ -112,11 +110,11 @@ class Reader:
                 self.orders.note_variation(event.data)
         if not self._has_sku_keys:
             return events
-        return without_duplicates(events, self._notes, partial(self.read, "products"))
+        return [unless_duplicate(event, self._notes, partial(self.read, "products")) for event in events]
 
-    def _event(self, resource: str, item: Item, parent: Item | None = None) -> Event:
+    def _event(self, resource: str, item: Item) -> Event:
         if resource != "orders":
-            return translate(resource, item, parent)
+            return translate(resource, item)
         if not self.orders.needs_refunds(item):
             return self.orders.event(item)
         return self.orders.event(item, self._refunds(item["id"], ascii(item["refunds"])))

@@ -7,7 +7,7 @@ API takes, and gets a new id.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, TypedDict
 
 from crdtsync.hub.connector import Event, Result, Write
@@ -20,6 +20,7 @@ from crdtsync.hub.connectors.woocommerce.reader import QUERIES
 from crdtsync.hub.connectors.woocommerce.texts import as_text, to_html
 from crdtsync.hub.connectors.woocommerce.writer import Writer
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
 
@@ -44,9 +45,7 @@ class Content(TypedDict):
 # -- reading
 
 
-def look_up_products(
-    api: Api, writer: Writer, kept: KeptValues, flow: Flow, writes: Sequence[Write]
-) -> list[WholeRow | None]:
+def look_up_products(api: Api, writer: Writer, kept: KeptValues, writes: Sequence[Write]) -> list[WholeRow | None]:
     events = writer.present(writes)
     parents = api.by_id("products", sorted({each.ref[0] for each in events if each} - {0}), QUERIES["products"])
     deleted = {event.ref[1] for write, event in zip(writes, events, strict=True) if event and write.deleted}
@@ -55,7 +54,7 @@ def look_up_products(
         if event is None:
             rows.append(None)
             continue
-        content = _product_content(event, parents.get(event.ref[0]), _written(flow, write))
+        content = _product_content(event, parents.get(event.ref[0]), _written(kept.flow, write))
         count = len(_variations(api, event, deleted)) if write.deleted else 0
         rows.append(WholeRow(kept.shown(write, event), content, {VARIATIONS: count} if count else {}))
     return rows
@@ -67,8 +66,8 @@ def cascaded_variations(api: Api, writer: Writer, writes: Sequence[Write]) -> It
     deleted = {event.ref[1] for _, event in found}
     for write, event in found:
         parent = event.data
-        for start in range(0, len(variations := _variations(api, event, deleted)), PAGE):
-            events = [translate("products", item, parent) for item in variations[start : start + PAGE]]
+        for some in chunks(_variations(api, event, deleted), PAGE):
+            events = [translate("products", item, parent) for item in some]
             yield CascadedRows(write.key, VARIATIONS, len(events), [_product_content(e, parent, []) for e in events])
 
 
@@ -125,26 +124,20 @@ def _writable(item: Item) -> Item:
 # -- putting back
 
 
-def put_back_products(api: Api, contents: Sequence[Any]) -> list[Result]:
-    """A content is that of one product, or a list of those of its variations."""
+def put_back(api: Api, flow: Flow, contents: Sequence[Any]) -> list[Result]:
+    """A content is that of one customer or product, or a list of those of a product's variations."""
     results = []
     for content in contents:
-        parts = [_attempt(_put_product, api, each) for each in (content if isinstance(content, list) else [content])]
+        parts = [_put(api, flow, each) for each in (content if isinstance(content, list) else [content])]
         results.append(next((result for result in parts if result.status != "ok"), Result()))
     return results
 
 
-def put_back_customers(api: Api, contents: Sequence[Any]) -> list[Result]:
-    return [_attempt(_put_customer, api, content) for content in contents]
-
-
-def _attempt(put: Callable[[Api, Content], Result], api: Api, content: Content) -> Result:
+def _put(api: Api, flow: Flow, content: Content) -> Result:
     try:
-        return put(api, content)
+        return _put_customer(api, content) if flow.resource == "customers" else _put_product(api, content)
     except Refused as error:
-        if not (error.is_about_the_item or error.code in FORBIDDEN):
-            raise
-        return Result("rejected", str(error))
+        return error.rejection(*FORBIDDEN)
 
 
 def _put_product(api: Api, content: Content) -> Result:

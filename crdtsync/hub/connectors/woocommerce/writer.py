@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from typing import Any
+from typing import Any, Literal
 
 from crdtsync.hub.connector import Event, Result, Unavailable, Write
 from crdtsync.hub.connectors.kept_values import KeptValues
 from crdtsync.hub.connectors.woocommerce import product_values as values
-from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Refused, is_gone, path_of
+from crdtsync.hub.connectors.woocommerce.api import PAGE, Api, Gone, Refused, is_gone, path_of
 from crdtsync.hub.connectors.woocommerce.events import (
     DESCRIPTIONS,
     NUMBERS_AS_TEXT,
@@ -23,6 +24,7 @@ from crdtsync.hub.connectors.woocommerce.events import (
 from crdtsync.hub.connectors.woocommerce.product_values import STOCK
 from crdtsync.hub.connectors.woocommerce.reader import QUERIES, Reader
 from crdtsync.hub.connectors.woocommerce.texts import as_text, stored_sku, to_html
+from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.spelling import plain_form
 from crdtsync.hub.spec import Flow
 
@@ -33,20 +35,11 @@ SKU_IS_LOCKED = "woocommerce_rest_product_not_created"  # by a product in the tr
 
 
 class Writer:
-    """One batch.  `two_way` says that the hub also reads these products, so that the shop's edits count."""
+    """One batch.  In a two-way flow the hub also reads these products, so that the shop's edits count."""
 
-    def __init__(
-        self,
-        api: Api,
-        reader: Reader,
-        flow: Flow,
-        kept: KeptValues,
-        *,
-        two_way: bool,
-        has_record: Callable[[Flow, str], bool],
-    ) -> None:
-        self._api, self._reader, self._flow, self._two_way, self._has_record = api, reader, flow, two_way, has_record
-        self._kept = kept
+    def __init__(self, api: Api, reader: Reader, kept: KeptValues, has_record: Callable[[Flow, str], bool]) -> None:
+        self._api, self._reader, self._kept, self._has_record = api, reader, kept, has_record
+        self._flow, self._two_way = kept.flow, kept.is_two_way
         self._results: dict[str, Result] = {}
         self._held_back: dict[str, str] = {}  # by key, why a price was left out
 
@@ -120,8 +113,7 @@ class Writer:
     def _look_up(self, skus: list[str], status: str = "any") -> dict[str, list[Item]]:
         """Products by their stored SKU, which the shop compares without regard to case."""
         skus = [stored for sku in skus if (stored := stored_sku(sku))]
-        plain = [sku for sku in skus if "," not in sku]
-        lists = [",".join(plain[start : start + SKUS_PER_LOOKUP]) for start in range(0, len(plain), SKUS_PER_LOOKUP)]
+        lists = map(",".join, chunks([sku for sku in skus if "," not in sku], SKUS_PER_LOOKUP))
         found: dict[str, dict[int, Item]] = defaultdict(dict)
         for text in (*lists, *(sku for sku in skus if "," in sku)):
             for item in self._api.all("products", QUERIES["products"] | {"sku": text, "status": status}):
@@ -189,24 +181,30 @@ class Writer:
         parent_id, number = write.ref
         query = {"force": "true"} if parent_id or write.erase else {}
         try:
-            self._api.call("DELETE", f"{path_of('products', parent_id)}/{number:d}", query)
+            with suppress(Gone):
+                self._api.call("DELETE", f"{path_of('products', parent_id)}/{number:d}", query)
         except Refused as error:
-            if error.status in (400, 501) and not is_gone(error.code):
-                return Result("rejected", str(error))
-            if not is_gone(error.code):
+            if error.status not in (400, 501):
                 raise
-        return Result(event=as_current(deletion("products", number, self._api.clock.time(), parent=parent_id)))
+            return Result("rejected", str(error))
+        return Result(event=self._deletion(write))
+
+    def _deletion(self, write: Write) -> Event:
+        return as_current(deletion("products", write.ref[1], self._api.clock.time(), parent=write.ref[0]))
+
+    def _gone(self, write: Write) -> Result:
+        return Result("stale", "The product was deleted in the shop.", self._deletion(write))
 
     def _send(self, groups: dict[int, list[Write]]) -> None:
         """`groups` are by the id of the parent, or under 0."""
         for parent_id, group in groups.items():
-            for start in range(0, len(group), PAGE):
-                self._batch(parent_id, group[start : start + PAGE])
+            for some in chunks(group, PAGE):
+                self._batch(parent_id, some)
 
     def _batch(self, parent_id: int, writes: list[Write]) -> None:
         parent = self._api.by_id("products", [parent_id], QUERIES["products"]).get(parent_id) if parent_id else None
         if parent_id and not parent:
-            self._results |= {write.key: _gone(write, self._api.clock.time()) for write in writes}
+            self._results |= {write.key: self._gone(write) for write in writes}
             return
         actions = {"create": [w for w in writes if not w.ref], "update": [w for w in writes if w.ref]}
         body = {action: [self._fields(write) for write in group] for action, group in actions.items() if group}
@@ -261,13 +259,11 @@ class Writer:
     def _result(self, write: Write, item: Item, parent: Item | None) -> Result:
         if error := item.get("error"):
             if write.ref and is_gone(error.get("code", "")):
-                return _gone(write, self._api.clock.time())
+                return self._gone(write)
             details = error.get("data") or {}
             other = f" Product {details['resource_id']} has it." if "resource_id" in details else ""
-            status = details.get("status", 400)
-            return Result(
-                "retry" if status >= 500 else "rejected", f"{error.get('message')}{other} ({error.get('code')})"
-            )
+            status: Literal["retry", "rejected"] = "retry" if details.get("status", 400) >= 500 else "rejected"
+            return Result(status, f"{error.get('message')}{other} ({error.get('code')})")
         event = as_current(translate("products", item, parent))
         if event.deleted:
             return Result("stale", "The product is in the shop's trash.", event)
@@ -291,11 +287,6 @@ def _shared_sku(items: list[Item]) -> str:
         return ""
     numbers = " and ".join(str(item["id"]) for item in items)
     return f"Products {numbers} have the same SKU {items[0]['sku']!r}. Give all but one of them another in the shop."
-
-
-def _gone(write: Write, now: float) -> Result:
-    event = as_current(deletion("products", write.ref[1], now, parent=write.ref[0]))
-    return Result("stale", "The product was deleted in the shop.", event)
 
 
 def _has_other_values(item: Item, write: Write) -> bool:

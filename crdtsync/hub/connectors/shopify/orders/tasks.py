@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from crdtsync.hub.connectors.shopify.api import Api, Node
 from crdtsync.hub.connectors.shopify.documents import Lookup
@@ -29,16 +29,13 @@ class OrderTask(Task):
         return f"{flow.system}/{flow.entity}/{self.write.key}"
 
 
-T = TypeVar("T", bound=OrderTask)
-
-
 def is_true(value: Any) -> bool:
     return str(value).lower() not in ("none", "", "0", "false", "f", "no", "n")
 
 
-def with_orders(api: Api, lookup: Lookup, tasks: Sequence[T]) -> Iterator[list[T]]:
+def with_orders(api: Api, lookup: Lookup, tasks: Sequence[OrderTask]) -> Iterator[list[OrderTask]]:
     """The valid tasks in groups, each with its order as it is now.  A group has at most one task for an order."""
-    rounds: list[list[tuple[T, str]]] = []
+    rounds: list[list[tuple[OrderTask, str]]] = []
     seen = Counter[str]()
     for task in tasks:
         if task.write.deleted:  # what has happened to an order cannot be taken back

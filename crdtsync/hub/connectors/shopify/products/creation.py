@@ -14,6 +14,7 @@ from crdtsync.hub.connectors.shopify.records import gid, variant_from_node
 from crdtsync.hub.kit.batching import chunks
 
 HANDLES_PER_REQUEST = 25
+ONLY_OPTION = {"optionName": "Title", "name": "Default Title"}  # of a product without options
 
 
 def product_set(variant: str) -> Mutation:
@@ -46,7 +47,8 @@ def create(reader: Reader, stock: StockWriter, items: Sequence[Item], tracked: S
             item.found(event)
             continue
         levels = {stock.location_of(name): values.get(name, 0) for name in (*tracked, *filter(is_stock, values))}
-        product = _product(item.sku, values, levels)
+        variant = {"sku": item.sku, "optionValues": [ONLY_OPTION], "inventoryItem": {"tracked": bool(levels)}}
+        product = new_product(values, variant | variant_input(values), levels)
         if handle and handle not in handles:
             handles.add(product.setdefault("handle", handle))
         calls.append(([item], {"input": product}))
@@ -67,21 +69,18 @@ def _first_variants(api: Api, handles: Sequence[str]) -> dict[str, Node]:
         variables = {f"h{index}": handle for index, handle in enumerate(part)}
         declared = ", ".join(f"${name}: String" for name in variables)
         fields = "{ variants(first: 1) { nodes { id sku } } }"
-        lookups = " ".join(
-            f"{name}: productByIdentifier(identifier: {{handle: ${name}}}) {fields}" for name in variables
-        )
-        data = api.query(f"query({declared}) {{ {lookups} }}", **variables)
+        lookups = (f"{name}: productByIdentifier(identifier: {{handle: ${name}}}) {fields}" for name in variables)
+        data = api.query(f"query({declared}) {{ {' '.join(lookups)} }}", **variables)
         found |= {handle: data[name]["variants"]["nodes"][0] for name, handle in variables.items() if data[name]}
     return found
 
 
-def _product(sku: str, values: Node, levels: dict[str, int]) -> Node:
-    variant: Node = {"sku": sku, "optionValues": [{"optionName": "Title", "name": "Default Title"}]}
-    variant |= variant_input(values) | {"inventoryItem": {"tracked": bool(levels)}}
+def new_product(values: Node, variant: Node, levels: dict[str, int] | None) -> Node:
+    """The input of `product_set` for a product with one variant.  `levels` are its available units by location."""
     if levels:
         variant["inventoryQuantities"] = [
             {"locationId": gid("Location", location), "name": "available", "quantity": level}
             for location, level in levels.items()
         ]
-    options = [{"name": "Title", "values": [{"name": "Default Title"}]}]
+    options = [{"name": each["optionName"], "values": [{"name": each["name"]}]} for each in variant["optionValues"]]
     return product_input(values) | {"tags": values.get("tags", []), "productOptions": options, "variants": [variant]}

@@ -78,6 +78,10 @@ class Item(Task):
     def found(self, event: Event) -> None:
         self.id, self.before, self.result.event = event.ref, flat(event.data), event
 
+    def note_stored(self, node: Node, names: dict[str, str]) -> None:
+        """Take the changed fields from a mutation's response.  `names` has their names there."""
+        self.stored |= {key: node[name] for key, name in names.items() if key in self.changes}
+
     def plan(self) -> None:
         """Decide what to change."""
         try:

@@ -10,22 +10,21 @@ from __future__ import annotations
 import uuid
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, TypedDict
+from typing import TypedDict
 
 from crdtsync.hub.connector import Event, Result, Write
-from crdtsync.hub.connectors.kept_values import KeptValues
+from crdtsync.hub.connectors.kept_values import KeptValues, without
 from crdtsync.hub.connectors.shopify import extras
 from crdtsync.hub.connectors.shopify.api import Node
 from crdtsync.hub.connectors.shopify.documents import Lookup, Nested
 from crdtsync.hub.connectors.shopify.mutations import Mutation, Task
-from crdtsync.hub.connectors.shopify.products.creation import product_set
-from crdtsync.hub.connectors.shopify.products.items import Item, product_input, variant_input
+from crdtsync.hub.connectors.shopify.products.creation import new_product, product_set
+from crdtsync.hub.connectors.shopify.products.items import Item, variant_input
 from crdtsync.hub.connectors.shopify.products.writer import ProductWriter
 from crdtsync.hub.connectors.shopify.queries import VariantQueries
 from crdtsync.hub.connectors.shopify.records import WRITABLE, VariantShape, gid, levels_of
 from crdtsync.hub.connectors.shopify.usage import METAFIELD_ROOTS, path_of, written_paths
 from crdtsync.hub.kit.whole_rows import WholeRow
-from crdtsync.hub.spec import Flow
 
 SKUS = Lookup("Product", "id", (Nested("Product", "variants", "id sku", 100),))
 BY_HANDLE = "query($handle: String) { productByIdentifier(identifier: {handle: $handle}) { id title } }"
@@ -55,8 +54,8 @@ class Content(TypedDict):
 
 
 class Variants:
-    def __init__(self, writer: ProductWriter, flow: Flow, kept: KeptValues) -> None:
-        self._writer, self._reader, self._api, self._flow, self._kept = writer, writer.reader, writer.api, flow, kept
+    def __init__(self, writer: ProductWriter, kept: KeptValues) -> None:
+        self._writer, self._reader, self._api, self._kept = writer, writer.reader, writer.api, kept
 
     def look_up(self, writes: Sequence[Write]) -> list[WholeRow | None]:
         items = [Item(write, write.key_data["sku"]) for write in writes]
@@ -72,10 +71,11 @@ class Variants:
 
     def _written(self, write: Write, data: Node) -> Node:
         """An event has only those levels and metafields that a flow maps."""
-        names = {path[0] for _, path in written_paths(self._flow) if path} if write.deleted else set(write.changed)
+        flow = self._kept.flow
+        names = {path[0] for _, path in written_paths(flow) if path} if write.deleted else set(write.changed)
         written = {name: data[name] for name in names & data.keys() if name in (*WRITABLE, "levels", *METAFIELD_ROOTS)}
-        for name in self._flow.read_only:
-            written = _without(written, path_of(self._flow.map.get(name, "")))
+        for name in flow.read_only:
+            written = without(written, path_of(flow.map.get(name, "")))
         return written
 
     def _taken_along(self, events: list[Event]) -> dict[str, Deleted]:
@@ -101,10 +101,7 @@ class Variants:
         items = self._api.lookup(VariantQueries(shape).items, ids)
         return [levels_of(item, shape)[0].get("levels", {}) if item and item["tracked"] else None for item in items]
 
-    def put_back(self, contents: Sequence[Any]) -> list[Result]:
-        return [self._put(content) for content in contents]
-
-    def _put(self, content: Content) -> Result:
+    def put_back(self, content: Content) -> Result:
         data, written, deleted = content["data"], content["written"], content["deleted"]
         sku, ref = data["sku"], gid("ProductVariant", data["variant_id"])
         item = Item(Write(sku, {"sku": sku}, written, written, ref=ref, id=uuid.uuid4().hex), sku)
@@ -145,14 +142,6 @@ class Variants:
             extras.set_metafields(self._api, task, product, deleted["product"])
 
 
-def _without(data: Node, path: tuple[str, ...]) -> Node:
-    if not path or path[0] not in data:
-        return data
-    if len(path) > 1 and isinstance(data[path[0]], dict):
-        return data | {path[0]: _without(data[path[0]], path[1:])}
-    return {name: value for name, value in data.items() if name != path[0]}
-
-
 def _variant_input(data: Node, deleted: Deleted) -> Node:
     variant = deleted["variant"]
     options = [{"optionName": each["name"], "name": each["value"]} for each in variant["selectedOptions"]]
@@ -171,12 +160,5 @@ def _added_variant(data: Node, deleted: Deleted) -> Node:
 
 
 def _product_input(data: Node, deleted: Deleted) -> Node:
-    variant = _variant_input(data, deleted) | {"sku": data["sku"]}
-    if levels := deleted["levels"]:
-        variant["inventoryQuantities"] = [
-            {"locationId": gid("Location", location), "name": "available", "quantity": level}
-            for location, level in levels.items()
-        ]
-    options = [{"name": each["optionName"], "values": [{"name": each["name"]}]} for each in variant["optionValues"]]
     more = {name: deleted["product"][name] for name in ("seo", "templateSuffix")}
-    return product_input(data) | more | {"tags": data["tags"], "productOptions": options, "variants": [variant]}
+    return new_product(data, _variant_input(data, deleted) | {"sku": data["sku"]}, deleted["levels"]) | more

@@ -101,22 +101,15 @@ class ProductWriter:
 
     def _update_products(self, items: list[Item]) -> None:
         """Tags are added and removed one by one, because writing the list would undo a concurrent change."""
-        edited = [item for item in items if product_input(item.changes)]
-        calls: list[Call[Item]] = [
-            ([item], {"product": {"id": item.product, **product_input(item.changes)}}) for item in edited
-        ]
+        edited = [(item, values) for item in items if (values := product_input(item.changes))]
+        calls: list[Call[Item]] = [([item], {"product": {"id": item.product, **values}}) for item, values in edited]
         for (item,), payload in UPDATE_PRODUCT.run(self.api, calls):
-            item.stored |= {
-                key: payload["product"][name] for key, name in PRODUCT_FIELDS.items() if key in item.changes
-            }
-        tagged = [
-            (item, set(item.before["tags"]), set(item.changes["tags"])) for item in items if "tags" in item.changes
-        ]
-        for mutation, differences in (
-            (REMOVE_TAGS, [(item, old - new) for item, old, new in tagged]),
-            (ADD_TAGS, [(item, new - old) for item, old, new in tagged]),
-        ):
-            calls = [([item], {"id": item.product, "tags": sorted(tags)}) for item, tags in differences if tags]
+            item.note_stored(payload["product"], PRODUCT_FIELDS)
+        tagged = [item for item in items if "tags" in item.changes]
+        removed = {item: set(item.before["tags"]) - set(item.changes["tags"]) for item in tagged}
+        added = {item: set(item.changes["tags"]) - set(item.before["tags"]) for item in tagged}
+        for mutation, differences in ((REMOVE_TAGS, removed), (ADD_TAGS, added)):
+            calls = [([item], {"id": item.product, "tags": sorted(tags)}) for item, tags in differences.items() if tags]
             mutation.run(self.api, calls)
 
     def _update_variants(self, items: list[Item]) -> None:
@@ -132,9 +125,7 @@ class ProductWriter:
         for group, payload in done:
             stored = {variant["id"]: variant for variant in payload["productVariants"]}
             for item in group:
-                item.stored |= {
-                    key: stored[item.id][name] for key, name in VARIANT_FIELDS.items() if key in item.changes
-                }
+                item.note_stored(stored[item.id], VARIANT_FIELDS)
 
     def _delete(self, items: list[Item]) -> None:
         """A product goes only with its last variant."""
