@@ -50,9 +50,8 @@ class Verifier:
     """Accepts a signature made with any of the secrets, so that they can be rotated."""
 
     def __init__(self, secrets: str | Sequence[str]) -> None:
-        keys = [
-            key for secret in ([secrets] if isinstance(secrets, str) else secrets) for key in _accepted_keys(secret)
-        ]
+        given = [secrets] if isinstance(secrets, str) else secrets
+        keys = [key for secret in given for key in _accepted_keys(secret)]
         self.macs = [hmac.new(key, digestmod=hashlib.sha256) for key in keys if key]
 
     def refusal(self, headers: Mapping[str, str], body: bytes, *, now: float | None = None) -> str:

@@ -179,10 +179,7 @@ def _normalise(event: Event) -> None:
 def _gaps_fault(gaps: Any) -> str:
     if not _is_list(gaps):
         return _wrong("gaps", gaps, "a list of Gap objects")
-    for gap in gaps:
-        if fault := _gap_fault(gap):
-            return fault
-    return ""
+    return next(filter(None, map(_gap_fault, gaps)), "")
 
 
 def _gap_fault(gap: Any) -> str:

@@ -121,5 +121,4 @@ class Http(Connector):
         return send(self.client, self.settings, flow, writes)
 
     def close(self) -> None:
-        if "client" in self.__dict__:
-            self.client.close()
+        self.client.close()

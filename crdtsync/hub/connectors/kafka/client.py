@@ -20,6 +20,13 @@ T = TypeVar("T")
 
 DEFAULT_GROUP = "crdtsync"
 MECHANISM, MECHANISM_ALIAS = "sasl.mechanism", "sasl.mechanisms"  # librdkafka takes both
+# A consumer commits only what it is told to, and creates no topic.
+MANUAL_CONSUMER = {
+    "enable.auto.commit": False,
+    "enable.auto.offset.store": False,
+    "enable.partition.eof": False,
+    "allow.auto.create.topics": False,
+}
 
 
 class ClientSettings(Table, kw_only=True):

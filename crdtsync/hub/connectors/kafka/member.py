@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
-from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection
+from crdtsync.hub.connectors.kafka.client import MANUAL_CONSUMER, ClientSettings, Connection
 
 Partition = tuple[str, int]  # a topic and a number
 
@@ -18,13 +18,7 @@ DEFAULTS = {
     "session.timeout.ms": 10_000,
     "heartbeat.interval.ms": 1000,
 }
-FIXED = {
-    "enable.auto.commit": False,
-    "enable.auto.offset.store": False,
-    "enable.partition.eof": False,
-    "allow.auto.create.topics": False,
-    "auto.offset.reset": "latest",
-}
+FIXED = MANUAL_CONSUMER | {"auto.offset.reset": "latest"}
 # With these, the broker refuses a commit because the group is changing, or has gone on without this member.
 OUTDATED = {
     KafkaError.REBALANCE_IN_PROGRESS,

@@ -17,19 +17,13 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from confluent_kafka.admin import AdminClient
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Problem
-from crdtsync.hub.connectors.kafka.client import ClientSettings, Connection
+from crdtsync.hub.connectors.kafka.client import MANUAL_CONSUMER, ClientSettings, Connection
 from crdtsync.hub.connectors.kafka.offsets import Cursor, Topic, checksum_of, from_position, to_position
 from crdtsync.hub.connectors.messages import TICK
 from crdtsync.hub.kit import jsontext
 
 PAGE_SIZE = 1000
-FIXED = {
-    "enable.auto.commit": False,
-    "enable.auto.offset.store": False,
-    "enable.partition.eof": False,
-    "allow.auto.create.topics": False,
-    "auto.offset.reset": "error",  # skipping ahead would hide a loss
-}
+FIXED = MANUAL_CONSUMER | {"auto.offset.reset": "error"}  # skipping ahead would hide a loss
 RECREATED = (
     "The topic {topic} was deleted and created again, so any messages that the hub had not read are lost. It reads the "
     "new topic from its beginning. Publish the records again, unless the new topic has them all."

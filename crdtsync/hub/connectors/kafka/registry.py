@@ -51,16 +51,10 @@ class _Error(msgspec.Struct):
 
 class Registry:
     def __init__(self, settings: ClientSettings, folder: Path) -> None:
-        def located(name: str) -> str:
-            return str(folder / name) if name else ""
-
         self._url = settings.registry_url.rstrip("/")
-        self._http = HttpClient(
-            timeout=settings.timeout,
-            ca_file=located(settings.registry_ca_file),
-            cert_file=located(settings.cert_file),
-            key_file=located(settings.key_file),
-        )
+        files = {"ca_file": settings.registry_ca_file, "cert_file": settings.cert_file, "key_file": settings.key_file}
+        located = {name: str(folder / path) for name, path in files.items() if path}
+        self._http = HttpClient(timeout=settings.timeout, **located)
         self._headers = {"accept": f"{CONTENT_TYPE}, application/json", "content-type": CONTENT_TYPE}
         if settings.registry_token:
             self._headers["authorization"] = f"Bearer {settings.registry_token}"

@@ -11,7 +11,6 @@ It imports only the public names of `crdtsync.hub`, as a connector in another pa
 | `values`   | values to properties, and back                       |
 | `writer`   | writes a batch of records                            |
 | `scanning` | reads the records back                               |
-| `identity` | the database's id, and the hubs' marks               |
 | `whole_rows` | nodes and others' relationships before a write, and putting them back |
 """
 
@@ -19,13 +18,18 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import asdict
 from functools import cached_property
 from typing import Any, ClassVar
+from urllib.parse import urlsplit
 
 from crdtsync.hub import CascadedRows, Connector, Flow, Identity, Mark, Page, Problem, Result, WholeRow, Write
-from crdtsync.hub.connectors.neo4j import cypher, identity, model, scanning, whole_rows, writer
-from crdtsync.hub.connectors.neo4j.server import Server, Statement
+from crdtsync.hub.connectors.neo4j import cypher, model, scanning, whole_rows, writer
+from crdtsync.hub.connectors.neo4j.server import Denied, Server, Statement
 from crdtsync.hub.connectors.neo4j.settings import Neo4jOptions, Neo4jSettings
+
+DEFAULT_PORT = 7687
 
 
 class Neo4j(Connector):
@@ -54,21 +58,31 @@ class Neo4j(Connector):
         return list(model.problems(self.flows))
 
     def check(self) -> list[Problem]:
-        self._server.run([Statement("RETURN 1")])
+        self._server.query("RETURN 1")
         return []
 
     def identity(self) -> Identity:
-        return identity.identity(self._server, self.settings, self._graph)
+        url, ids = urlsplit(self.settings.url), {}
+        address = f"{url.hostname}:{url.port or DEFAULT_PORT}, database {self.settings.database}"
+        samples = [Statement(cypher.any_node(kind)) for kind in self._graph.kinds.values()]
+        marks, *nodes = self._server.run([Statement(cypher.MARKS), *samples])
+        with suppress(Denied):
+            if rows := self._server.query(cypher.DATABASE_ID):
+                ids["database"] = str(rows[0][0])
+        return Identity(ids, address, [Mark(*row) for row in marks], is_empty=not any(nodes))
 
     def leave_mark(self, mark: Mark) -> bool:
-        with self._turn:
-            return identity.leave_mark(self._server, mark)
+        """A mark is a node with a label of the hub's own."""
+        with self._turn, suppress(Denied):
+            self._server.query(cypher.LEAVE_MARK, **asdict(mark))
+            return True
+        return False
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         with self._turn:
             if not self._has_schema:
                 for query in cypher.schema(self._graph):  # each needs a transaction of its own
-                    self._server.run([Statement(query)])
+                    self._server.query(query)
                 self._has_schema = True
             return writer.write(self._server, self._graph, self._graph.kinds[flow.name], writes)
 

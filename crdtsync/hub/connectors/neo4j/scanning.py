@@ -12,7 +12,7 @@ from typing import Any
 from crdtsync.hub import Event, Flow, Page
 from crdtsync.hub.connectors.neo4j import cypher, values
 from crdtsync.hub.connectors.neo4j.model import KEY, REFERS, Kind
-from crdtsync.hub.connectors.neo4j.server import Server, Statement
+from crdtsync.hub.connectors.neo4j.server import Server
 
 PAGE_MIN, PAGE_MAX = 8, 1000  # nodes
 PAGE_BYTES = 8 << 20
@@ -22,13 +22,11 @@ Nodes = dict[str, dict[str, Any]]  # their properties, by key
 
 def scan(server: Server, flow: Flow, kind: Kind, after: str) -> Iterator[Page]:
     size = PAGE_MIN
-    while rows := server.run([Statement(cypher.page(kind), {"after": after, "size": size})])[0]:
+    while rows := server.query(cypher.page(kind), after=after, size=size):
         nodes: Nodes = {properties[KEY]: properties for (properties,) in rows}
         after, wrong = rows[-1][0][KEY], set(_badly_linked(server, kind, nodes))
-        yield Page(
-            [Event(flow.resource, record(node), current=True) for key, node in nodes.items() if key not in wrong],
-            after,
-        )
+        events = [Event(flow.resource, record(node), current=True) for key, node in nodes.items() if key not in wrong]
+        yield Page(events, after)
         largest = max(len(repr(node)) for node in nodes.values())
         size = max(min(4 * size, PAGE_MAX, PAGE_BYTES // largest), 1)
 
@@ -44,9 +42,8 @@ def _badly_linked(server: Server, kind: Kind, nodes: Nodes) -> Iterator[str]:
             if (reference.key_property in node) != bool(values.named_keys(node.get(reference.column))):
                 yield key  # it was written before the hub file had this reference
         if not kind.joins:
-            parameters = {"keys": list(nodes), "field": reference.field}
-            (rows,) = server.run([Statement(cypher.links(kind, reference), parameters)])
+            rows = server.query(cypher.links(kind, reference), keys=list(nodes), field=reference.field)
             yield from (key for key, linked, parents in rows if sorted(linked) != sorted(parents))
     if kind.joins:
-        (rows,) = server.run([Statement(cypher.joined(kind), {"keys": list(nodes)})])
+        rows = server.query(cypher.joined(kind), keys=list(nodes))
         yield from (key for key, properties in rows if properties != nodes[key])

@@ -78,6 +78,10 @@ class Server:
             reason = " ".join(str(error).split())[:500]
             raise Unavailable(f"Cannot use Neo4j at {self._settings.url}: {reason}. Check `url` and TLS.") from None
 
+    def query(self, query: str, /, **parameters: Any) -> Rows:
+        """Like `run`, for one statement."""
+        return self.run([Statement(query, parameters)])[0]
+
     async def _transaction(self, statements: Sequence[Statement]) -> list[Rows]:
         settings, found = self._settings, []
         self._driver = self._driver or self._new_driver()

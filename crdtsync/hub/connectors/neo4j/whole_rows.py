@@ -74,10 +74,9 @@ def look_up(server: Server, kind: Kind, writes: Sequence[Write]) -> list[WholeRo
 def cascaded_rows(server: Server, kind: Kind, writes: Sequence[Write]) -> Iterator[CascadedRows]:
     deleted = [write.key for write in writes if write.deleted]
     for is_outgoing in (True, False):
-        (counted,) = server.run([Statement(cypher.count_foreign(kind, is_outgoing), {"keys": deleted, "all": deleted})])
-        for key, _ in counted:
+        for key, _ in server.query(cypher.count_foreign(kind, is_outgoing), keys=deleted, all=deleted):
             parameters = {"keys": [key], "all": deleted, "after": "", "size": PAGE}
-            while rows := server.run([Statement(cypher.page_of_foreign(kind, is_outgoing), parameters)])[0]:
+            while rows := server.query(cypher.page_of_foreign(kind, is_outgoing), **parameters):
                 page = [
                     Relationship(type=type, is_outgoing=is_outgoing, properties=_storable(own), other=_end(*other))
                     for _, type, own, *other in rows
@@ -100,8 +99,7 @@ def put_back(server: Server, graph: Graph, kind: Kind, contents: Sequence[Any]) 
 
 def _put_node(server: Server, graph: Graph, kind: Kind, node: Node) -> Result:
     keys, labels = [node["key"]], list(filter(is_name, node["labels"]))
-    (present,) = server.run([Statement(cypher.whole(kind), {"keys": keys})])
-    if present:
+    if present := server.query(cypher.whole(kind), keys=keys):
         query = cypher.replace(kind, [label for label in labels if label not in present[0][1]])
     else:
         query = cypher.create(labels)
@@ -121,10 +119,9 @@ def _put_page(server: Server, kind: Kind, page: Relationships) -> Result:
             continue
         parameters = {"key": page["key"], "other": other, "properties": properties}
         wanted[name := _digest([other, type], properties)] += 1
-        (present,) = server.run([Statement(cypher.foreign_between(kind, type, is_outgoing), parameters)])
+        present = server.query(cypher.foreign_between(kind, type, is_outgoing), **parameters)
         if sum(_storable(found) == properties for (found,) in present) < wanted[name]:
-            (added,) = server.run([Statement(cypher.add_foreign(kind, type, is_outgoing), parameters)])
-            lost += not added
+            lost += not server.query(cypher.add_foreign(kind, type, is_outgoing), **parameters)
     if lost:
         reason = f"{lost} relationships of {page['key']!r} were not put back: a node at their end is gone or changed."
         return Result("rejected", reason, curable=True)
@@ -138,7 +135,7 @@ def _end(id: str, labels: list[str], properties: Properties) -> End:
 def _find(server: Server, end: End) -> str | None:
     """The id that the node has now."""
     if end["key"] is None:
-        (rows,) = server.run([Statement(cypher.NODE_BY_ID, {"id": end["id"]})])
+        rows = server.query(cypher.NODE_BY_ID, id=end["id"])
         return end["id"] if any(_digest(*row) == end["digest"] for row in rows) else None
     labels = filter(is_name, end["labels"])
     found = server.run([Statement(cypher.node_by_key(label), {"key": end["key"]}) for label in labels])

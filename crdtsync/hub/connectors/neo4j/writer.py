@@ -56,8 +56,7 @@ def adoptions(server: Server, graph: Graph, kind: Kind, keys: list[str]) -> list
     children = list(graph.children(kind))
     if not (keys and children):
         return []
-    (found,) = server.run([Statement(cypher.existing(kind), {"keys": keys})])
-    new = sorted(set(keys) - {key for (key,) in found})
+    new = sorted(set(keys) - {key for (key,) in server.query(cypher.existing(kind), keys=keys)})
     return [
         Statement(cypher.adopt(child, reference), {"keys": [*new, MANY], "field": reference.field})
         for child, reference in (children if new else ())

@@ -24,6 +24,7 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.messages import record_of
 from crdtsync.hub.connectors.opensearch.server import INDEX_ERRORS, PAGE, Server, reason_of
 from crdtsync.hub.connectors.opensearch.settings import index_of
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.kit.batching import chunks, within_size
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tracing.context import batch_headers
@@ -39,8 +40,6 @@ TOMBSTONE_SETTINGS: tuple[dict[str, Any], ...] = (
 )
 CURRENT_VERSION = re.compile(r"current version \[(\d+)\] is higher")
 FUTURE_SECONDS = 86_400  # the hub's versions are times in microseconds, so one further ahead is not the hub's
-
-_encode = msgspec.json.Encoder().encode
 
 
 class Item(NamedTuple):
@@ -84,13 +83,12 @@ class Tombstones:
             body = {"settings": {"index": settings}, "mappings": TOMBSTONE_MAPPINGS}
             try:
                 self._server.client.indices.create(index=self.index, body=body)
+                return
             except RequestError as error:
                 if error.error == "resource_already_exists_exception":
                     return
                 if not settings:
                     raise
-            else:
-                return
 
 
 class Batch:
@@ -183,7 +181,7 @@ class Batch:
 
 
 def _lines(*values: Any) -> bytes:
-    return b"".join([_encode(value) + b"\n" for value in values])
+    return b"".join([jsontext.dumps(value) + b"\n" for value in values])
 
 
 def _with_numbers(value: Any) -> Any:

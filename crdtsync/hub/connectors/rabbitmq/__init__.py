@@ -7,6 +7,7 @@ import ssl
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial
+from operator import methodcaller
 from typing import Annotated, Any, ClassVar
 from urllib.parse import urlsplit
 
@@ -84,10 +85,9 @@ class RabbitMQ(Connector):
         if settings.username:
             parameters.credentials = pika.PlainCredentials(settings.username, settings.password)
         if urlsplit(settings.url).scheme == "amqps":
+            authority = self.folder / settings.ca_file if settings.ca_file else None
             try:
-                context = ssl.create_default_context(
-                    cafile=self.folder / settings.ca_file if settings.ca_file else None
-                )
+                context = ssl.create_default_context(cafile=authority)
                 if settings.cert_file:
                     key = self.folder / (settings.key_file or settings.cert_file)
                     context.load_cert_chain(self.folder / settings.cert_file, key)
@@ -140,7 +140,7 @@ class RabbitMQ(Connector):
                 counted = time.monotonic()
             yield Page(events, version if tag else None, backlog=waiting)
             if tag:
-                session.run(partial(_acknowledge, tag))
+                session.run(methodcaller("basic_ack", tag, multiple=True))
 
     def _consume(self, session: Session, names: list[str]) -> None:
         """Start to consume all queues, or fail before a message is taken.
@@ -213,10 +213,6 @@ class RabbitMQ(Connector):
         if self._session is not None:
             self._session.close()
             self._session = None
-
-
-def _acknowledge(tag: int, channel: Any) -> None:
-    channel.basic_ack(tag, multiple=True)
 
 
 def _text(value: Any) -> str:

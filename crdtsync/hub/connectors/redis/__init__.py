@@ -19,10 +19,6 @@ MODE_OF = {"store_as": "write-through", "ttl": "write-through"}
 MODE_OF |= dict.fromkeys(("format", "body_field", "max_length", "start"), "stream")
 
 
-def _packed_append(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
-    return list(map(pack, streams.append(flow, writes)))
-
-
 class Redis(Connector):
     Settings = RedisSettings
     Options = RedisOptions
@@ -122,7 +118,7 @@ class Redis(Connector):
             streams.erase(self.client, flow.resource, erased)
         if mode == "write-through" and (deletions := [write for write in writes if write.deleted]):
             self._witnesses_of(flow).release(deletions)
-        commands = _packed_append if mode == "stream" else cache.packed_store
+        commands = streams.append if mode == "stream" else cache.packed_store
         try:
             packed = commands(flow, writes)
         except (TypeError, ValueError):  # find the records at fault, and send the others

@@ -10,7 +10,7 @@ from typing import Any
 
 from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Event, Gap, Page, Write
 from crdtsync.hub.connectors import messages
-from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs
+from crdtsync.hub.connectors.redis.client import PAGE, Client, pack, pairs
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tracing import context
 
@@ -22,14 +22,13 @@ UNREAD = "Entries that the hub had not read are lost. Send again what is missing
 Entries = dict[str, list[Any]]  # stream -> [id, fields] for each entry; no fields if it is gone
 
 
-def append(flow: Flow, writes: Sequence[Write]) -> list[Command]:
-    """The commands that add an entry for each write."""
-    options = flow.options
-    commands: list[Command] = []
+def append(flow: Flow, writes: Sequence[Write]) -> list[bytes]:
+    """The packed commands that add an entry for each write."""
+    options, commands = flow.options, []
     for write in writes:
         body, headers = messages.encode(flow, write, options.format)
         fields = (KEY_FIELD, write.key, options.body_field, body, *chain.from_iterable(headers.items()))
-        commands.append(("XADD", flow.resource, "MAXLEN", "~", options.max_length, "*", *fields))
+        commands.append(pack(("XADD", flow.resource, "MAXLEN", "~", options.max_length, "*", *fields)))
     return commands
 
 
@@ -162,20 +161,16 @@ class Reader:
         return Backlog(size, "entries", seconds)
 
     def _deliver(self, found: Entries, backlog: Backlog | None = None) -> Iterator[Page]:
-        events = [
-            event for stream, entries in found.items() for entry in entries for event in self._events(stream, *entry)
-        ]
-        gaps = []
+        events, gaps = [], []
         for stream, entries in found.items():
+            events += [event for entry in entries for event in self._events(stream, *entry)]
             self._stored[stream] = max(self._stored[stream], *(id for id, _ in entries), key=_order)
             if gone := sum(fields is None for _, fields in entries):
-                gaps.append(
-                    Gap(f"In the stream {stream}, {gone} entries were {TRIMMED.format('them')}", "lost", stream)
-                )
+                reason = f"In the stream {stream}, {gone} entries were {TRIMMED.format('them')}"
+                gaps.append(Gap(reason, resource=stream))
         yield Page(events, dict(self._stored), gaps=gaps, backlog=backlog)
-        self.client.call(
-            *[("XACK", stream, self.group, *[id for id, _ in entries]) for stream, entries in found.items()]
-        )
+        ids = {stream: [id for id, _ in entries] for stream, entries in found.items()}
+        self.client.call(*[("XACK", stream, self.group, *each) for stream, each in ids.items()])
 
     def _events(self, stream: str, id: bytes, flat: list[bytes] | None) -> list[Event]:
         if flat is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Collection
 from pathlib import Path
@@ -32,8 +33,8 @@ class Serializer:
         """`source` is a file in `folder`, or LATEST for the subject's newest version.  It is read every `refresh` s."""
         self._registry, self._subject, self._refresh = registry, subject, refresh
         self._path = None if source == LATEST else folder / source
-        self._current: tuple[int, Schema] | None = None
-        self._fetched_at = 0.0
+        self._current: tuple[int, Schema]  # from `prepare`
+        self._fetched_at = -math.inf
         self._registered = ("", 0)  # the text of the file, and its id
 
     def problem(self) -> str:
@@ -47,7 +48,7 @@ class Serializer:
 
     def prepare(self) -> None:
         """Call it before each batch.  Raises Unavailable."""
-        if self._current is None or time.monotonic() > self._fetched_at + self._refresh:
+        if time.monotonic() > self._fetched_at + self._refresh:
             try:
                 self._current = self._register(self._path) if self._path else self._latest()
             except ValueError as error:
@@ -56,7 +57,6 @@ class Serializer:
 
     def encode(self, value: Any, envelopes: Collection[str] = ()) -> bytes:
         """Raises ValueError with a message for the dead letter."""
-        assert self._current is not None
         id, schema = self._current
         try:
             return HEADER.pack(id) + schema.encode(Fitter(schema, envelopes).fit(value, schema.root))
@@ -64,7 +64,6 @@ class Serializer:
             raise ValueError(f"The record does not fit the schema {id} of {self._subject}: {error}.") from None
 
     def is_record(self) -> bool:
-        assert self._current is not None
         schema = self._current[1]
         branches = schema.root if isinstance(schema.root, list) else [schema.root]
         return any("fields" in schema.node(branch) for branch in branches)
