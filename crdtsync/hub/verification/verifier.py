@@ -63,6 +63,7 @@ class Verifier:
         for route in routes:
             if route.flow.name not in source.verified:
                 self._forget(route.flow.name)
+        self._unusual: list[Schedule] = []  # those that are not routine, which changes only between passes
         self._epochs_due = 0.0
         self.has_flows = bool(self._schedules)
         self.worker = Worker(context, f"verify/{system}", self._run, system)
@@ -96,6 +97,7 @@ class Verifier:
         for schedule, request in self._new_requests():
             schedule.take_request(request)
         now, began = self._clock.time(), self._clock.processor_time()
+        self._unusual = [each for each in self._schedules if not each.is_routine]
         due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
         urgent = self._most_urgent()
         if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
@@ -114,7 +116,8 @@ class Verifier:
 
     def _most_urgent(self) -> Schedule | None:
         with_gap = {key.removeprefix(state.GAPS) for key in self._store.bucket.keys(state.GAPS)}
-        unusual = (each for each in self._schedules if each.flow.name in with_gap or not each.is_routine)
+        candidates = self._schedules if with_gap else self._unusual
+        unusual = (each for each in candidates if each.flow.name in with_gap or not each.is_routine)
         return next((each for each in unusual if self._is_urgent(each) and self._is_ready(each)), None)
 
     def _is_urgent(self, schedule: Schedule) -> bool:
