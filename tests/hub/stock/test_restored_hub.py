@@ -46,6 +46,10 @@ def test_its_own_level_supersedes_no_offline_sale(erp, hub, tmp_path, was_writte
     def until_level(level):
         until(lambda: (erp("SELECT stock FROM products")[0][0], node.map("product:A").get("stock")) == (level, level))
 
+    def has_recovered():
+        with running.pipeline.lock:  # the hub notes its restore first, and then the flows that are out of date
+            return store.rows.get(RESTORED) and not list(store.rows.items(RESTORED + "/"))
+
     with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)):
         if was_written:
             node.map("product:A").ledger("stock").post("first", -1)
@@ -59,7 +63,7 @@ def test_its_own_level_supersedes_no_offline_sale(erp, hub, tmp_path, was_writte
 
     with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
         store, ledger = running.pipeline.state, node.map("product:A").ledger("stock")
-        until(lambda: store.rows.get(RESTORED) and not list(store.rows.items(RESTORED + "/")))
+        until(has_recovered)
         assert ledger.counted_at.timestamp() < sold_at
         ledger.post("online", -2, at=sold_at)
         ledger.post("offline", -10, at=sold_at)
