@@ -97,7 +97,7 @@ def use(patch, implementation):
 def decoder_of_items(parsers, identity=("id",), lsn_offset=0):
     """A decoder that knows the table `items`."""
     flow = Flow("erp", "item", "in", resource="items", options=Options())
-    table = Relation(TABLE, "public", "items", "public.items", False, True, {}, [], list(identity), False)
+    table = Relation("public", "items", "items", "items", "items", {}, [], TABLE, False, True, list(identity), False)
     relation = b"R" + struct.pack(">I", TABLE) + b"public\0items\0d" + struct.pack(">H", len(TYPES))
     for name, oid in TYPES.items():
         relation += bytes([name in identity]) + name.encode() + b"\0" + struct.pack(">Ii", oid, -1)

@@ -21,13 +21,13 @@ from crdtsync.hub.store import compiled
 pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="this build has no compiled routines")
 
 COLUMNS = {
-    "id": Column("text", None, True, False, True, None),
-    "count": Column("bigint", int, False, False, True, None),
-    "price": Column("numeric", Decimal, False, False, True, None),
-    "code": Column("varchar(3)", None, False, False, True, 3),
-    "document": Column("jsonb", jsontext.loads, False, False, True, None),
-    "list": Column("text[]", None, False, False, False, None),
-    "total": Column("numeric", Decimal, False, True, True, None),
+    "id": Column(False, False, "text", None, True, None),
+    "count": Column(True, False, "bigint", int, True, None),
+    "price": Column(True, False, "numeric", Decimal, True, None),
+    "code": Column(True, False, "varchar(3)", None, True, 3),
+    "document": Column(True, False, "jsonb", jsontext.loads, True, None),
+    "list": Column(True, False, "text[]", None, False, None),
+    "total": Column(True, True, "numeric", Decimal, True, None),
 }
 TEXTS = st.text(max_size=5) | st.text("a'\"\\\n\0é{,}", max_size=5) | st.just("\\'" * 400)
 ZONES = st.sampled_from([None, UTC, timezone(timedelta(hours=-2))])

@@ -155,7 +155,7 @@ class Engine:
         recorded = [f"{row}.{quote(name)}" for row in rows for name in layout.columns]
         recorded += [*(f"{row}._rowid_" for row in rows), "crdtsync_cause()"]
         slots = ", ".join(f"v{index}" for index in range(len(recorded)))
-        description = literal(json.dumps([layout.name, layout.columns, layout.columns, layout.kinds]))
+        description = literal(json.dumps([layout.name, list(layout.columns), list(layout.columns), layout.kinds]))
         return (
             f"{moment} {operation} ON {quote(layout.name)} BEGIN INSERT INTO {CHANGES} (op, layout, {slots}) "
             f"VALUES ('{operation}', {description}, {', '.join(recorded)}); END"

@@ -38,7 +38,7 @@ def acting(table: Relation | None) -> list[Reference]:
 
 def ancestry(tables: Tables, followed: list[Relation]) -> dict[Name, Relation | None]:
     """The tables at either end of a foreign key whose action can reach a followed one.  None if it is hidden."""
-    found: dict[Name, Relation | None] = {table.name: table for table in followed if acting(table)}
+    found: dict[Name, Relation | None] = {table.full_name: table for table in followed if acting(table)}
     waiting = list(found.values())
     while waiting:
         for name in {reference.table for reference in acting(waiting.pop())} - found.keys():
@@ -97,7 +97,7 @@ class Cascades:
     def _descendants(self, name: Name) -> set[Name]:
         found, waiting = set[Name](), [name]
         while waiting:
-            children = {referrers.table.name for referrers, _ in self._children.get(waiting.pop(), ())} - found
+            children = {referrers.table.full_name for referrers, _ in self._children.get(waiting.pop(), ())} - found
             found |= children
             waiting += children
         return found
@@ -155,7 +155,7 @@ class Cascades:
         return before
 
     def _act(self, children: Referrers, reference: Reference, action: str, before: Row, after: Row | None) -> None:
-        name = children.table.name
+        name = children.table.full_name
         if not all(column in before for column in reference.referenced):
             self._give_up(name)
             return

@@ -48,11 +48,8 @@ class MySQLCatalogue:
 
     def table(self, name: str) -> TableDefinition | None:
         with unavailable_on_error():
-            table = self._find(name)
+            table = self._tables.get(name)
             return None if table is None else self._definition(table)
-
-    def _find(self, resource: str) -> Relation | None:
-        return self._tables.find(self._tables.name_of(resource))
 
     def fitted(self, table: TableDefinition) -> TableDefinition:
         return table
@@ -60,7 +57,7 @@ class MySQLCatalogue:
     def create_tables(self, tables: Sequence[TableDefinition]) -> None:
         """Each statement commits, so each makes a complete table.  Without the checks, it may refer to a later one."""
         with unavailable_on_error():
-            missing = [table for table in tables if self._find(table.name) is None]
+            missing = [table for table in tables if self._tables.get(table.name) is None]
             for database in {table.name.partition(".")[0] for table in missing if "." in table.name}:
                 if (database,) not in self._db.query("SHOW DATABASES"):
                     self._db.run([f"CREATE DATABASE IF NOT EXISTS {quote(database)}"])
@@ -71,7 +68,7 @@ class MySQLCatalogue:
 
     def add_column(self, table: str, column: Column) -> None:
         with unavailable_on_error():
-            found = self._find(table)
+            found = self._tables.get(table)
             if found is not None and column.name.lower() not in map(str.lower, found.columns):
                 dialect, definition = self._dialect, self._definition(found)
                 self._db.run([dialect.add_column(definition, column), *dialect.set_default(definition, column)])
@@ -79,7 +76,7 @@ class MySQLCatalogue:
     def allow_null(self, table: str, column: str) -> None:
         """MODIFY needs the whole definition of the column, which is a line of the table's."""
         with unavailable_on_error():
-            found = self._find(table)
+            found = self._tables.get(table)
             if found is None or column not in found.columns or found.columns[column].nullable:
                 return
             line = re.search(rf"^  ({re.escape(quote(column))} .*?) NOT NULL(.*?),?$", found.definition, re.MULTILINE)
@@ -87,10 +84,9 @@ class MySQLCatalogue:
                 self._db.run([f"ALTER TABLE {table_name(table)} MODIFY {line[1]} NULL{line[2]}"])
 
     def _definition(self, table: Relation) -> TableDefinition:
-        name = self._tables.resource_of(table.name)
         if table.kind in ("VIEW", "SEQUENCE"):
-            return TableDefinition(name, (), unsupported=UNSUPPORTED[table.kind])
-        primary = next((tuple(index.columns) for index in table.indexes if index.name == "PRIMARY"), ())
+            return TableDefinition(table.label, (), unsupported=UNSUPPORTED[table.kind])
+        primary = next((tuple(index.columns) for index in table.indexes if index.sql == "`PRIMARY`"), ())
         unique = [tuple(index.columns) for index in table.indexes if index.unique]
         foreign_keys = [
             ForeignKey(key.columns, self._tables.resource_of(key.table), key.referenced, key.on_delete, key.on_update)
@@ -98,7 +94,7 @@ class MySQLCatalogue:
         ]
         engine = "" if table.has_transactions else f"it uses {table.engine}, which has no transactions"
         return TableDefinition(
-            name,
+            table.label,
             tuple(map(self._column, table.columns.values())),
             primary,
             tuple(key for key in dict.fromkeys(unique) if key != primary),
@@ -122,7 +118,7 @@ class MySQLCatalogue:
             has_zone=column.type == "timestamp",
             nullable=column.nullable,
             generated=column.is_numbered,
-            computed=column.is_computed,
+            computed=column.generated,
             default=ddl.portable_default(kind, default),
             dialect=MySQLDialect.name,
         )

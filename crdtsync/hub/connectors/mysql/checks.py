@@ -11,18 +11,18 @@ from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import cascades, horizon, marks, requirements
 from crdtsync.hub.connectors.mysql.binlog import BinaryLog, NotInLog
-from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring, error_number, quote, quoted, text_literal
+from crdtsync.hub.connectors.mysql.database import DENIED, Ignoring, error_number, quote, text_literal
 from crdtsync.hub.connectors.mysql.horizon import LogStatus
 from crdtsync.hub.connectors.mysql.keys import BINARY
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.snapshot import paging_key
-from crdtsync.hub.connectors.mysql.tables import MissingTable, Name, Relation, qualified
-from crdtsync.hub.connectors.sql import fences, table_modes
+from crdtsync.hub.connectors.mysql.tables import Name, Relation, qualified
+from crdtsync.hub.connectors.sql import checks, fences
+from crdtsync.hub.connectors.sql.tables import MissingTable
 from crdtsync.hub.spec import Flow
 
 RETENTION_MIN = 86_400  # s
-KEY_TYPE = "VARCHAR(255)"
-HISTORY_TYPES = {"timestamptz": "DATETIME(6)", "boolean": "BOOLEAN", "bigint": "BIGINT"}
+TYPES = checks.Types(text="TEXT", key="VARCHAR(255)", serial="SERIAL", moment="DATETIME(6)", now="NOW(6)")
 
 
 class Checker:
@@ -49,22 +49,28 @@ class Checker:
     def _grant_for_own_table(self, resource: str, column: str) -> str:
         """What the user lacks to keep a table of the hub's, or an empty string."""
         name = self._tables.name_of(resource)
-        table = qualified(name)
-        statements = [f"SELECT * FROM {table}", f"INSERT INTO {table} () VALUES ()", f"UPDATE {table} SET {column} = 0"]
-        if all(map(self._may, statements)) and (self._tables.find(name) is not None or self._may_create(name)):
+        lacking = self._lacking(["SELECT", "INSERT", "UPDATE"], qualified(name), column)
+        if not lacking and (self._tables.find(name) is not None or self._may_create(name)):
             return ""
-        return self._grant("CREATE, SELECT, INSERT, UPDATE", table)
-
-    def _is_denied(self, statement: str) -> bool:
-        try:
-            self._db.query(statement)
-        except pymysql.MySQLError as error:
-            return error_number(error) in DENIED
-        return False
+        return self._grant("CREATE, SELECT, INSERT, UPDATE", qualified(name))
 
     def _may(self, statement: str) -> bool:
         """The server checks the privileges of a statement as it prepares it."""
-        return not self._is_denied(f"PREPARE crdtsync FROM {text_literal(statement)}")
+        try:
+            self._db.query(f"PREPARE crdtsync FROM {text_literal(statement)}")
+        except pymysql.MySQLError as error:
+            return error_number(error) not in DENIED
+        return True
+
+    def _lacking(self, privileges: list[str], table: str, column: str) -> list[str]:
+        """Those of some privileges on a table that the user does not have."""
+        statements = {
+            "SELECT": f"SELECT * FROM {table}",
+            "INSERT": f"INSERT INTO {table} () VALUES ()",
+            "UPDATE": f"UPDATE {table} SET {quote(column)} = DEFAULT",
+            "DELETE": f"DELETE FROM {table}",
+        }
+        return [privilege for privilege in privileges if not self._may(statements[privilege])]
 
     def _grant(self, privileges: str, on: str) -> str:
         return f"GRANT {privileges} ON {on} TO {self._user};"
@@ -117,10 +123,11 @@ class Checker:
         if flow.table_like and not self._may_create(name):
             grant = self._grant("ALL", f"{quote(name[0])}.*")
             yield Problem(f"The user cannot create tables in {name[0]}. Run: {grant}", flow, "table_like")
+        create = f"CREATE TABLE IF NOT EXISTS {qualified(name)} {checks.new_table(flow, TYPES, quote)};"
         try:
             table = self._tables.require(flow.resource)
         except MissingTable as error:
-            yield Problem(f"{error} Choose the types, then run: {_create_table(flow, name)}", flow, "resource")
+            yield Problem(f"{error} Choose the types, then run: {create}", flow, "resource")
             return
         except Unavailable as error:
             yield Problem(str(error), flow, "resource")
@@ -128,18 +135,18 @@ class Checker:
         except pymysql.MySQLError as error:
             if error_number(error) not in DENIED:
                 raise
-            grant = self._grant(", ".join(_privileges(flow, qualified(name), "id")), qualified(name))
-            fix = f"Choose the types if it is missing, then run: {_create_table(flow, name)} {grant}"
+            grant = self._grant(", ".join(checks.privileges(flow)), qualified(name))
+            fix = f"Choose the types if it is missing, then run: {create} {grant}"
             yield Problem(f"The table {flow.resource} is missing, or hidden from the user. {fix}", flow, "resource")
             return
-        needed = _privileges(flow, table.sql, next(iter(table.columns)))
-        if lacking := ", ".join(privilege for privilege, statement in needed.items() if not self._may(statement)):
-            yield Problem(
-                f"The user lacks privileges on {name[1]}. Run: {self._grant(lacking, table.sql)}", flow, "resource"
-            )
+        if lacking := self._lacking(checks.privileges(flow), table.sql, next(iter(table.columns))):
+            grant = self._grant(", ".join(lacking), table.sql)
+            yield Problem(f"The user lacks privileges on {table.name}. Run: {grant}", flow, "resource")
         if flow.outbound and (obstacle := requirements.engine_obstacle(table)):
             yield Problem(obstacle, flow, "resource")
-        yield from _columns(flow, table)
+        given = (column for column in table.columns.values() if not (column.is_numbered or column.generated))
+        required = [column.name for column in given if not column.nullable and column.default is None]
+        yield from checks.server_column_problems(flow, table, TYPES, required)
         if set(sql.key_columns(flow)) <= table.columns.keys():
             yield from _key(flow, table)
         if flow.inbound:
@@ -151,77 +158,20 @@ class Checker:
         for name, parent in cascades.ancestry(self._tables, [table]).items():
             if parent is None and not self._may(f"SELECT * FROM {qualified(name)}"):
                 message = (
-                    f"Changes of {name[1]} cascade to {table.name[1]}. The hub cannot see whether those of other "
+                    f"Changes of {name[1]} cascade to {table.name}. The hub cannot see whether those of other "
                     f"tables cascade to {name[1]}. Run: {self._grant('SELECT', qualified(name))}"
                 )
                 yield Problem(message, flow, "resource", warning=True)
 
 
-def _privileges(flow: Flow, table: str, column: str) -> dict[str, str]:
-    """Those that a flow needs, each with a statement that needs it."""
-    statements = {"SELECT": f"SELECT * FROM {table}"}
-    if flow.outbound and (flow.creates or flow.options.mode == "history"):
-        statements["INSERT"] = f"INSERT INTO {table} () VALUES ()"
-    if flow.outbound:
-        statements["UPDATE"] = f"UPDATE {table} SET {quote(column)} = DEFAULT"
-    if flow.outbound and flow.deletes:
-        statements["DELETE"] = f"DELETE FROM {table}"
-    return statements
-
-
-def _own_columns(flow: Flow) -> dict[str, str]:
-    """The columns that a flow's mode needs, with their types."""
-    options = flow.options
-    if options.mode == "outbox":
-        ordered = {options.order_column: "DATETIME(6) NOT NULL DEFAULT NOW(6)"} if options.order_column else {}
-        typed = {options.type_column: "TEXT"} if options.delete_types else {}
-        return {**ordered, options.id_column: "SERIAL", **typed}
-    history = options.history_columns if options.mode == "history" else {}
-    return {name: HISTORY_TYPES[kind] for name, kind in history.items()}
-
-
-def _create_table(flow: Flow, name: Name) -> str:
-    keys = dict.fromkeys(sql.key_columns(flow), KEY_TYPE)
-    columns = dict.fromkeys(sql.named_columns(flow), "TEXT") | keys | _own_columns(flow)
-    definitions = ", ".join(f"{quote(column)} {kind}" for column, kind in columns.items())
-    primary = quoted(table_modes.primary_key(flow))
-    return f"CREATE TABLE IF NOT EXISTS {qualified(name)} ({definitions}, PRIMARY KEY ({primary}));"
-
-
-def _columns(flow: Flow, table: Relation) -> Iterator[Problem]:
-    def add_column(name: str, kind: str) -> str:
-        return f"ALTER TABLE {table.sql} ADD COLUMN {quote(name)} {kind};"
-
-    own = _own_columns(flow)
-    yield from table_modes.column_problems(flow, table.name[1], table.columns, own, add_column)
-    required = [
-        name
-        for name, column in table.columns.items()
-        if not (column.nullable or column.default is not None or column.is_numbered or column.is_computed)
-    ]
-    yield from table_modes.unfilled_columns(flow, table.name[1], [name for name in required if name not in own])
-
-
 def _key(flow: Flow, table: Relation) -> Iterator[Problem]:
-    keys, options, name = sql.key_columns(flow), flow.options, table.name[1]
+    keys, order = sql.key_columns(flow), paging_key(table)
     for key in (key for key in keys if key in flow.key_paths and flow.inbound and table.columns[key].type in BINARY):
         advice = f"Add a unique column that is generated as HEX({quote(key)}), and read the table by that."
-        yield Problem(f"A key must be text or a number, but {name}.{key} is binary. {advice}", flow, "key")
-    if options.mode == "outbox":
-        order = paging_key(table)
-        if flow.backfill and not options.order_column and not (order and table.columns[order[0]].is_numbered):
-            message = f"The key of {name} may not order its rows. Set `order_column`, or backfill = false."
-            yield Problem(message, flow, "mode", warning=True)
-    elif options.mode == "history":
-        if table.is_unique(keys):
-            message = f"An index of {name} allows only one row for each key. Add {options.valid_from_column} to it."
-            yield Problem(message, flow, "key")
-        if not any(set(index.columns[: len(keys)]) == set(keys) for index in table.indexes):
-            fix = f"ALTER TABLE {table.sql} ADD INDEX ({quoted(keys)});"
-            yield Problem(f"Every write would read all of {name}. Run: {fix}", flow, "key", warning=True)
-    elif not table.is_unique(keys):
-        long = [key for key in keys if table.columns[key].type.endswith("text")]
-        steps = [*(f"MODIFY {quote(key)} {KEY_TYPE} NOT NULL" for key in long), f"ADD UNIQUE ({quoted(keys)})"]
-        fix = f"ALTER TABLE {table.sql} {', '.join(steps)};"
-        message = f"The key of {name} is not unique, so several rows can be one record. Run: {fix}"
-        yield Problem(message, flow, "key", warning=not flow.outbound)
+        yield Problem(f"A key must be text or a number, but {table.name}.{key} is binary. {advice}", flow, "key")
+    alter, index = f"ALTER TABLE {table.sql}", f"({table.quoted(keys)});"
+    long = [key for key in keys if table.columns[key].type.endswith("text")]
+    shorten = "".join(f"MODIFY {quote(key)} {TYPES.key} NOT NULL, " for key in long)
+    fixes = f"{alter} {shorten}ADD UNIQUE {index}", f"{alter} ADD INDEX {index}"
+    orders_rows = bool(order) and table.columns[order[0]].is_numbered
+    yield from checks.server_key_problems(flow, table, *fixes, orders_rows=orders_rows)

@@ -57,10 +57,6 @@ def quote(name: str) -> str:
     return "`" + name.replace("`", "``") + "`"
 
 
-def quoted(names: Iterable[str]) -> str:
-    return ", ".join(map(quote, names))
-
-
 def text_literal(text: str) -> str:
     return f"'{escape_string(text)}'"
 
@@ -70,8 +66,9 @@ def table_name(resource: str) -> str:
     return ".".join(map(quote, resource.split(".", 1)))
 
 
-def error_number(error: pymysql.MySQLError) -> int:
-    return error.args[0] if error.args and isinstance(error.args[0], int) else 0
+def error_number(error: BaseException | None) -> int:
+    """0 for anything but an error of the server."""
+    return error.args[0] if isinstance(error, pymysql.MySQLError) and error.args and type(error.args[0]) is int else 0
 
 
 def error_text(error: pymysql.MySQLError) -> str:
@@ -85,7 +82,7 @@ class Ignoring(AbstractContextManager[None]):
         self._numbers = numbers
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
-        return isinstance(error, pymysql.MySQLError) and error_number(error) in self._numbers
+        return error_number(error) in self._numbers
 
 
 @contextmanager

@@ -304,4 +304,4 @@ class Decoder:
         if not is_whole and (is_inferred or not event.deleted):
             event.data = dict(row)
             self.incomplete.append((source, event))
-        self.events.append(event if source.is_plain else source.complete(event))
+        self.events.append(event if source.plain else source.complete(event))

@@ -8,9 +8,10 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.mysql import values
+from crdtsync.hub.connectors.mysql import refusals, values
 from crdtsync.hub.connectors.mysql.database import quote
-from crdtsync.hub.connectors.mysql.writer import Results, Writer
+from crdtsync.hub.connectors.mysql.writer import Writer
+from crdtsync.hub.connectors.sql.refusals import Results
 from crdtsync.hub.kit.batching import chunks
 
 ROWS_AT_ONCE = 100
@@ -29,7 +30,7 @@ class HistoryWriter(Writer):
         sql.require_columns(self.flow, self.table.columns, self.flow.options.history_columns)
         self.lock(self.keys[index] for index in batch)  # keeps a second hub out
         for some in chunks(batch, ROWS_AT_ONCE):
-            rows = self.db.query(self.sendable(" UNION ALL ".join(map(self._last_period, some))))
+            rows = self.db.query(refusals.sendable(" UNION ALL ".join(map(self._last_period, some)), self.db.server))
             periods = {index: _Period(*rest) for index, *rest in rows}
             self.db.run([statement for index in some for statement in self._changes(index, periods.get(index))])
         return {}

@@ -7,14 +7,14 @@ from contextlib import AbstractContextManager, closing
 from typing import Any
 
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import horizon
 from crdtsync.hub.connectors.mysql.database import quote, table_name, text_literal, unavailable_on_error
 from crdtsync.hub.connectors.mysql.rows import version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import last_id
-from crdtsync.hub.connectors.mysql.writer import OK, Results, Writer
+from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.numbering import Numbering
+from crdtsync.hub.connectors.sql.refusals import Results, misfits, results_of
 from crdtsync.hub.spec import Flow
 
 
@@ -23,11 +23,8 @@ class Inserter(Writer):
 
     def insert(self, writes: Sequence[Write]) -> list[tuple[int | None, Result]]:
         self.writes = writes
-        reasons = [sql.unknown_column(self.flow, write, self.table.columns) for write in writes]
-        results = {index: Result("rejected", reason) for index, reason in enumerate(reasons) if reason}
-        results |= self.attempt([index for index, reason in enumerate(reasons) if not reason])
-        ordered = [results.get(index, OK) for index in range(len(writes))]
-        return [(self.keys[index][0] if each.status == "ok" else None, each) for index, each in enumerate(ordered)]
+        results = results_of(len(writes), self.attempt, misfits(self.flow, writes, self.table.columns))
+        return [(self.keys[index][0] if each.status == "ok" else None, each) for index, each in enumerate(results)]
 
     def apply(self, batch: list[int]) -> Results:
         rows = [self.literals({**self.writes[index].data, self.key.names[0]: None}) for index in batch]
@@ -65,7 +62,7 @@ class MySQLNumbering(Numbering):
 
     def has_table(self, resource: str) -> bool:
         with unavailable_on_error():
-            return self._tables.find(self._tables.name_of(resource)) is not None
+            return self._tables.get(resource) is not None
 
     def version(self, flow: Flow) -> int:
         with unavailable_on_error():

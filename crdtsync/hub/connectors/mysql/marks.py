@@ -32,8 +32,7 @@ class Marks:
     def prepare(self) -> None:
         """Call it before a transaction, which creating the table would commit."""
         if not self._is_prepared:
-            tables = self._schema.tables
-            if tables.find(tables.name_of(TABLE)) is None:
+            if self._schema.tables.get(TABLE) is None:
                 self._schema.db.run([CREATE])
             self._is_prepared = True
 

@@ -7,7 +7,6 @@ import unicodedata
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from crdtsync.hub.connectors.mysql.database import quoted
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.row_events import Row
 from crdtsync.hub.connectors.mysql.rows import RowFormat
@@ -55,7 +54,7 @@ class Referrers:
     def learn(self) -> None:
         """Read the next rows."""
         after = self._locator.beyond(self._last, ">") if self._last else "TRUE"
-        order = f"ORDER BY {quoted(self._locator.names)} LIMIT {ROWS_AT_ONCE}"
+        order = f"ORDER BY {self.table.quoted(self._locator.names)} LIMIT {ROWS_AT_ONCE}"
         found = self._db.raw_rows(f"SELECT {self._format.sql} FROM {self.table.sql} WHERE {after} {order}")
         rows = list(map(self._format.parse, found))
         self._count += len(rows)

@@ -9,7 +9,6 @@ import pymysql
 from crdtsync.hub.connector import Result
 from crdtsync.hub.connectors.mysql.database import Server, error_number, error_text
 from crdtsync.hub.connectors.mysql.values import Unfit
-from crdtsync.hub.spec import Flow
 
 STATES = ("01", "22", "23", "45")  # classes of SQLSTATE: a value that would be cut, data, a constraint, SIGNAL
 CHARACTERS = (1267, 1270, 1271, 3854, 3988)  # a key has characters that its column cannot hold
@@ -17,6 +16,7 @@ CHARACTERS = (1267, 1270, 1271, 3854, 3988)  # a key has characters that its col
 NUMBERS = (*CHARACTERS, 1118, 1300, 1364, 1366, 1411, 1525, 1526, 1644, 1977, 3819)
 DUPLICATE = 1062
 CURABLE = (DUPLICATE, 1216, 1217, 1451, 1452, 1586, 1761, 1762)  # a unique value is taken, or a foreign key fails
+PACKET_MARGIN = 1024  # bytes
 QUOTED_VALUE = re.compile(r"""(?<=entry )'.*'(?= for key)|(?<=value: )'.*'|(?<=value )'.*'|(?<=record )'.*'""")
 
 
@@ -26,17 +26,17 @@ def blames_the_row(error: Exception) -> bool:
     return error_number(error) in NUMBERS or (getattr(error, "sqlstate", None) or "").startswith(STATES)
 
 
-def is_duplicate(error: Exception) -> bool:
-    return isinstance(error, pymysql.MySQLError) and error_number(error) == DUPLICATE
+def sendable(statement: str, server: Server) -> str:
+    """The server would close the connection on a larger one."""
+    limit = server.packet_max - PACKET_MARGIN
+    if 4 * len(statement) > limit and len(statement.encode()) > limit:
+        raise Unfit("it is larger than the server's max_allowed_packet")
+    return statement
 
 
-def is_about_characters(error: Exception) -> bool:
-    return isinstance(error, pymysql.MySQLError) and error_number(error) in CHARACTERS
-
-
-def rejection(error: Exception, server: Server, flow: Flow) -> Result:
+def rejection(error: Exception, server: Server, *, hides_values: bool) -> Result:
     if not isinstance(error, pymysql.MySQLError):
         reason = str(error) if isinstance(error, Unfit) else "it has text that is not valid Unicode"
         return Result("rejected", f"{server.product} cannot store the row: {reason}.")
-    reason = QUOTED_VALUE.sub("'...'", error_text(error)) if flow.pii else error_text(error)
+    reason = QUOTED_VALUE.sub("'...'", error_text(error)) if hides_values else error_text(error)
     return Result("rejected", f"{server.product} refused the row: {reason}.", curable=error_number(error) in CURABLE)

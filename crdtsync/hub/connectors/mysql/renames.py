@@ -9,8 +9,9 @@ from crdtsync.hub.connectors.mysql import keys, values
 from crdtsync.hub.connectors.mysql.database import quote
 from crdtsync.hub.connectors.mysql.keys import Key
 from crdtsync.hub.connectors.mysql.tables import last_id
-from crdtsync.hub.connectors.mysql.writer import Results, Writer
+from crdtsync.hub.connectors.mysql.writer import Writer
 from crdtsync.hub.connectors.sql import KEY_TAKEN
+from crdtsync.hub.connectors.sql.refusals import Results
 
 SKIPPED_IDS_MAX = 32_767
 

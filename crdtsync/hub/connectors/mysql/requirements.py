@@ -53,7 +53,7 @@ def filter_obstacle(database: str, status: horizon.LogStatus) -> str:
 
 
 def table_obstacle(table: Relation, status: horizon.LogStatus) -> str:
-    database, name = table.name
+    database, name = table.full_name
     if table.kind == "SYSTEM VERSIONED":
         return f"The table {name} is system-versioned, so its log has past rows as well. Read a table that is not."
     if any(column.declared.endswith(OLD_FORMAT) for column in table.columns.values()):
@@ -66,6 +66,6 @@ def engine_obstacle(table: Relation) -> str:
     if table.has_transactions:
         return ""
     return (
-        f"The table {table.name[1]} uses {table.engine}, which has no transactions, so the hub can neither undo a "
+        f"The table {table.name} uses {table.engine}, which has no transactions, so the hub can neither undo a "
         f"refused batch nor mark its own writes. Run: ALTER TABLE {table.sql} ENGINE = InnoDB;"
     )

@@ -42,16 +42,15 @@ class RowFormat:
 
 
 class Source(TableSource):
+    table: Relation
+
     def __init__(
         self, resource: str, table: Relation, flows: Sequence[Flow], charsets: Charsets, json_nulls: Collection[str]
     ) -> None:
-        super().__init__(resource, flows)
-        self.table, self.json_nulls = table, json_nulls
+        super().__init__(resource, table, flows)
+        self.json_nulls = json_nulls
         self.format = RowFormat(table, table.columns, charsets, json_nulls)
-        self.is_unique = table.is_unique(self.keys)
-        self.shares_keys = self.leaves_rows_out and not self.is_unique
-        self.is_plain = not (self.outbox or self.shares_keys)
-        self.locator = next((index.columns for index in table.row_keys), [])  # the columns that find a row
+        self.locator = table.key  # the columns that find a row
 
     def can_complete(self, operation: str, old: dict[str, Any] | None, row: dict[str, Any]) -> bool:
         """Whether a change that lacks columns has enough to name its record, or to find its row in the table."""
@@ -62,14 +61,7 @@ class Source(TableSource):
             return False  # the key may have changed
         return bool(self.locator) and not self.outbox and all(name in row for name in self.locator)
 
-    def complete(self, event: Event) -> Event:
-        """Add what the row says about the event."""
-        event.shares_key = self.shares_keys
-        if self.outbox:
-            self.read_outbox_row(event, self.outbox)
-        return event
-
     def event(self, data: dict[str, Any], version: int, *, own: bool = False) -> Event:
         """For a row that was read from the table."""
         event = Event(self.resource, data, version=version, current=True, own=own)
-        return event if self.is_plain else self.complete(event)
+        return event if self.plain else self.complete(event)

@@ -10,7 +10,7 @@ from typing import Any
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import horizon, values
-from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote, quoted
+from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
 from crdtsync.hub.connectors.mysql.shares import share_filter
@@ -47,13 +47,15 @@ class Snapshot:
             self._is_resumable &= not columns[first].nullable and columns[first].type not in UNORDERED
             order = list(dict.fromkeys([first, *order]))
         self._order = KeyColumns(source.table, order)
-        self._order_by = f"ORDER BY {quoted(order)}" if order else ""
+        self._order_by = f"ORDER BY {source.table.quoted(order)}" if order else ""
         self._limit = PAGE_ROWS
         digest = f"SHA2(CONCAT_WS(',', {', '.join(map(_hashed, columns.values()))}), 256)"
         self._hash = f"CAST(CONV(LEFT({digest}, 15), 16, 10) AS UNSIGNED)"
 
     def scan(self, position: Any) -> Iterator[Page]:
-        estimate = self._db.one(f"SELECT table_rows FROM information_schema.tables WHERE {condition(self._table.name)}")
+        estimate = self._db.one(
+            f"SELECT table_rows FROM information_schema.tables WHERE {condition(self._table.full_name)}"
+        )
         total = int(estimate) if estimate else None
         if not self._is_resumable:  # an interrupted scan starts again
             yield from (Page(events, total=total) for events in self._read_at_once())

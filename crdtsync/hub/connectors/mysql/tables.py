@@ -8,8 +8,9 @@ from typing import Any
 
 import pymysql
 
-from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.database import Database, error_number, quote, text_literal
+from crdtsync.hub.connectors.sql import tables
+from crdtsync.hub.connectors.sql.tables import Address, Index, MissingTable, NotATable, Table
 
 Name = tuple[str, str]  # of a database and a table in it
 
@@ -40,12 +41,11 @@ ENGINE = """
 """
 
 
-@dataclass(frozen=True)
-class Column:
+@dataclass
+class Column(tables.Column):
     name: str
     type: str  # such as "varchar".  MariaDB's JSON is "json" too
     declared: str  # such as "varchar(20)"
-    nullable: bool
     default: str | None  # MariaDB gives SQL, and MySQL a bare value
     extra: str
     charset: str | None
@@ -59,20 +59,8 @@ class Column:
         return "auto_increment" in self.extra.lower()
 
     @property
-    def is_computed(self) -> bool:
-        return "VIRTUAL GENERATED" in self.extra or "STORED GENERATED" in self.extra
-
-    @property
     def is_boolean(self) -> bool:
         return self.declared in ("tinyint(1)", "bit(1)")
-
-
-@dataclass
-class Index:
-    name: str
-    unique: bool
-    columns: list[str]
-    is_ordered: bool  # by the whole values of its columns
 
 
 @dataclass(frozen=True)
@@ -87,33 +75,18 @@ class Reference:
 
 
 @dataclass
-class Relation:
-    """A table or a view."""
+class Relation(Table):
+    """A table or a view.  Its `schema` is empty in the connection's own database, which a move may rename."""
 
-    name: Name
+    columns: dict[str, Column]
+    full_name: Name
     definition: str  # its CREATE statement, without what changes with ordinary writes
     kind: str  # "BASE TABLE", "VIEW", "SYSTEM VERSIONED" or "SEQUENCE"
     engine: str
     has_transactions: bool
-    columns: dict[str, Column]
-    indexes: list[Index]  # the primary key first
     references: list[Reference]
 
-    @property
-    def sql(self) -> str:
-        return qualified(self.name)
-
-    @property
-    def row_keys(self) -> list[Index]:
-        """The indexes that tell all rows apart."""
-        return [i for i in self.indexes if i.unique and not any(self.columns[name].nullable for name in i.columns)]
-
-    def is_unique(self, columns: list[str]) -> bool:
-        return any(index.unique and set(index.columns) <= set(columns) for index in self.indexes)
-
-
-class MissingTable(Unavailable):
-    """A flow's resource does not exist."""
+    quote = staticmethod(quote)
 
 
 def qualified(name: Name) -> str:
@@ -127,7 +100,9 @@ def condition(name: Name) -> str:
 
 def last_id(db: Database, table: Relation) -> int:
     """The highest that AUTO_INCREMENT has given out or passed."""
-    return int(db.one(f"SELECT auto_increment - 1 FROM information_schema.tables WHERE {condition(table.name)}") or 0)
+    return int(
+        db.one(f"SELECT auto_increment - 1 FROM information_schema.tables WHERE {condition(table.full_name)}") or 0
+    )
 
 
 class Tables:
@@ -145,20 +120,21 @@ class Tables:
         """The spelling in which names are compared."""
         return (name[0].lower(), name[1].lower()) if self._db.server.ignores_case else name
 
+    def address_of(self, name: Name) -> Address:
+        return ("", name[1]) if name == self.name_of(name[1]) else name
+
     def resource_of(self, name: Name) -> str:
-        is_at_home = name == self.name_of(name[1])
-        return name[1] if is_at_home else ".".join(name)
+        return ".".join(filter(None, self.address_of(name)))
+
+    def get(self, resource: str) -> Relation | None:
+        return self.find(self.name_of(resource))
 
     def require(self, resource: str) -> Relation:
         """Raises Unavailable unless it is a table."""
-        table = self.find(self.name_of(resource))
-        if table is None:
-            raise MissingTable(f"The database has no table {resource!r}. Create it, or correct `resource`.")
+        if (table := self.get(resource)) is None:
+            raise MissingTable(resource)
         if table.kind in ("VIEW", "SEQUENCE"):
-            raise Unavailable(
-                f"{resource!r} is a {table.kind.lower()}. The hub reads and writes only tables, since only their "
-                "changes are in the log. Name a table in `resource`, with one flow for each table that you need."
-            )
+            raise NotATable(resource, f"a {table.kind.lower()}")
         return table
 
     def find(self, name: Name) -> Relation | None:
@@ -183,12 +159,14 @@ class Tables:
         kind, engine, has_transactions = engines[0]
         as_json = {_names(found)[0] for found in JSON_CHECK.findall(definition)}
         columns = {}
-        for column, type_, declared, nullable, *rest in rows:
-            is_json = column in as_json and type_.endswith("text")
-            columns[column] = Column(column, "json" if is_json else type_.lower(), declared, bool(nullable), *rest)
+        for column, type_, declared, nullable, default, extra, *rest in rows:
+            type_ = "json" if column in as_json and type_.endswith("text") else type_.lower()
+            generated = "VIRTUAL GENERATED" in extra or "STORED GENERATED" in extra
+            columns[column] = Column(bool(nullable), generated, column, type_, declared, default, extra, *rest)
         references = [self._reference(name, match) for match in FOREIGN_KEY.finditer(definition)]
         indexes = [index for index in self._indexes(name) if set(index.columns) <= columns.keys()]
-        return Relation(name, definition, kind, engine or "", bool(has_transactions), columns, indexes, references)
+        shared = (*self.address_of(name), self.resource_of(name), qualified(name), qualified(name), columns, indexes)
+        return Relation(*shared, name, definition, kind, engine or "", bool(has_transactions), references)
 
     def _rows(self, query: str, name: Name) -> list[list[Any]]:
         rows = self._db.query(query.format(table=condition(name)))
@@ -197,7 +175,7 @@ class Tables:
     def _indexes(self, name: Name) -> list[Index]:
         found: dict[str, Index] = {}
         for index_name, unique, column, is_ordered in self._rows(INDEXES, name):
-            index = found.setdefault(index_name, Index(index_name, bool(unique), [], True))
+            index = found.setdefault(index_name, Index([], quote(index_name), bool(unique)))
             index.columns.append(column)
             index.is_ordered &= bool(is_ordered)
         return list(found.values())

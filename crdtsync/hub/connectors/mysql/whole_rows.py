@@ -10,7 +10,7 @@ from typing import Any
 
 import pymysql
 
-from crdtsync.hub.connector import Result, Write
+from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import refusals, values
 from crdtsync.hub.connectors.mysql.charsets import UTF8
@@ -26,18 +26,9 @@ from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import RowFormat, Source
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.mysql.tables import Name, Relation
-from crdtsync.hub.connectors.mysql.writer import PACKET_MARGIN
-from crdtsync.hub.connectors.sql.dialect import (
-    ACTIONS,
-    CONSTANT,
-    Address,
-    ForeignKey,
-    Refused,
-    Row,
-    SqlRows,
-    Table,
-    Unreadable,
-)
+from crdtsync.hub.connectors.sql.dialect import ACTIONS, CONSTANT, ForeignKey, Row, SqlRows, Unreadable
+from crdtsync.hub.connectors.sql.refusals import Refused
+from crdtsync.hub.connectors.sql.tables import Address
 from crdtsync.hub.spec import Flow
 
 # It shows the tables on which the user has any privilege.  MariaDB opens each, so its own are left out.
@@ -49,7 +40,7 @@ REFERRERS = """
 AS_TEXT = ("json", "time", *values.TEMPORAL, "uuid", "inet4", "inet6")  # the types that are sent as text in any case
 
 
-class MySQLRows(SqlRows):
+class MySQLRows(SqlRows[Relation]):
     def __init__(self, schema: Schema) -> None:
         self._schema, self._db, self._tables = schema, schema.db, schema.tables
         self._relations: dict[Address, Relation] = {}
@@ -60,46 +51,27 @@ class MySQLRows(SqlRows):
 
     # -- tables
 
-    def _address(self, name: Name) -> Address:
-        """Without the connection's own database, which may get another name in a move."""
-        return ("", name[1]) if name == self._tables.name_of(name[1]) else name
-
     def _source(self, resource: str) -> Source:
         if resource not in self._sources:
             self._sources[resource] = self._schema.source(resource)
         return self._sources[resource]
 
-    def table_of(self, resource: str) -> Table:
-        relation = self._source(resource).table
-        self._relations[self._address(relation.name)] = relation
-        return self.table(self._address(relation.name))
+    def table_of(self, resource: str) -> Relation:
+        return self._source(resource).table
 
-    def _relation(self, address: Address) -> Relation:
+    def table(self, address: Address) -> Relation:
         if address not in self._relations:
-            with _unreadable_if_denied(_label(address)):
-                found = self._tables.find(self._tables.folded((address[0] or self._db.address.database, address[1])))
+            name = self._tables.folded((address[0] or self._db.address.database, address[1]))
+            with _unreadable_if_denied(label := self._tables.resource_of(name)):
+                found = self._tables.find(name)
             if found is None:
-                raise Unreadable(f"The database has no table {_label(address)}.")
+                raise Unreadable(f"The database has no table {label}.")
             self._relations[address] = found
         return self._relations[address]
 
-    def table(self, address: Address) -> Table:
-        relation = self._relation(address)
-        columns = relation.columns
-        return Table(
-            address,
-            _label(address),
-            relation.sql,
-            relation.sql,
-            list(columns),
-            key=next((index.columns for index in relation.row_keys), []),
-            computed={name for name, column in columns.items() if column.is_computed},
-            nullable={name for name, column in columns.items() if column.nullable},
-        )
-
     def resources(self) -> dict[Address, str]:
         names = (flow.resource for flow in self._schema.flows if flow.options.mode == "table")
-        return {self._address(self._tables.name_of(name)): name for name in names}
+        return {self._tables.address_of(self._tables.name_of(name)): name for name in names}
 
     @cached_property
     def _referrers(self) -> dict[Name, list[Name]]:
@@ -110,24 +82,24 @@ class MySQLRows(SqlRows):
             referrers[folded((names[0], names[1]))].append(folded((names[2], names[3])))
         return referrers
 
-    def foreign_keys_to(self, table: Table) -> list[ForeignKey]:
-        name, keys = self._relations[table.address].name, []
-        for child in map(self._address, self._referrers.get(name, ())):
+    def foreign_keys_to(self, table: Relation) -> list[ForeignKey]:
+        keys = []
+        for name in self._referrers.get(table.full_name, ()):
+            child, label = self._tables.address_of(name), self._tables.resource_of(name)
             try:
-                relation = self._relation(child)
+                references = self.table(child).references
             except Unreadable:  # so nothing says what the foreign key does
-                keys.append(ForeignKey(child, _label(child), (), table.rows, (), "delete"))
+                keys.append(ForeignKey(child, label, (), table.rows, (), "delete"))
                 continue
-            for each in (each for each in relation.references if each.table == name):
+            for each in (each for each in references if each.table == table.full_name):
                 referenced, action = _spelled(each.referenced, table), ACTIONS.get(each.on_delete, "none")
-                keys.append(ForeignKey(child, _label(child), each.columns, table.rows, referenced, action))
+                keys.append(ForeignKey(child, label, each.columns, table.rows, referenced, action))
         return keys
 
     # -- reading
 
-    def find(self, flow: Flow, table: Table, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
-        relation = self._relations[table.address]
-        columns = KeyColumns(relation, sql.key_columns(flow))
+    def find(self, flow: Flow, table: Relation, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
+        columns = KeyColumns(table, sql.key_columns(flow))
         wanted: dict[Key, list[int]] = defaultdict(list)
         for index, write in enumerate(writes):
             try:
@@ -136,13 +108,13 @@ class MySQLRows(SqlRows):
                 continue
             if columns.fits(key):
                 wanted[key].append(index)
-        key_format = RowFormat(relation, columns.names, self._schema.charsets)
-        places = [table.columns.index(name) for name in columns.names]
+        key_format = RowFormat(table, columns.names, self._schema.charsets)
+        places = table.places(columns.names)
         rows = self._find(table, columns, list(wanted))
         keys = (columns.of_row(key_format.parse([row[place] for place in places])) for row in rows)
         return [(index, row) for key, row in zip(keys, rows, strict=True) for index in wanted.get(key, ())]
 
-    def _find(self, table: Table, columns: KeyColumns, keys: list[Key]) -> list[Row]:
+    def _find(self, table: Relation, columns: KeyColumns, keys: list[Key]) -> list[Row]:
         """A key with characters that its column cannot hold fails the query, so the halves are tried."""
         select = f"SELECT {self.selections(table, table.columns)} FROM {table.rows} WHERE "
         try:
@@ -153,62 +125,51 @@ class MySQLRows(SqlRows):
         half = len(keys) // 2
         return self._find(table, columns, keys[:half]) + self._find(table, columns, keys[half:]) if half else []
 
-    def read(self, table: Table, statement: str) -> Iterator[Row]:
+    def read(self, table: Relation, statement: str) -> Iterator[Row]:
         with _unreadable_if_denied(table.label):
             yield from map(list, self._db.raw_rows(statement))
 
-    def data(self, table: Table, resource: str, row: Row) -> dict[str, Any]:
+    def data(self, table: Relation, resource: str, row: Row) -> dict[str, Any]:
         return self._source(resource).format.parse(row)
 
     # -- writing
 
     @contextmanager
     def attempt(self, flow: Flow) -> Iterator[None]:
-        with unavailable_on_error(), self._refused_on_error(flow), self._db.transaction():
-            yield
-
-    @contextmanager
-    def _refused_on_error(self, flow: Flow) -> Iterator[None]:
-        try:
-            yield
-        except (pymysql.MySQLError, values.Unfit) as error:
-            is_denied = isinstance(error, pymysql.MySQLError) and error_number(error) in DENIED
-            if not (is_denied or refusals.blames_the_row(error)):
-                raise
-            result = refusals.rejection(error, self._db.server, flow)
-            reason = refusals.QUOTED_VALUE.sub("'...'", result.reason)  # any column may hold personal data
-            raise Refused(Result("rejected", reason, curable=result.curable)) from None
+        with unavailable_on_error():
+            try:
+                with self._db.transaction():
+                    yield
+            except (pymysql.MySQLError, values.Unfit) as error:
+                if not (error_number(error) in DENIED or refusals.blames_the_row(error)):
+                    raise
+                # Any column may hold personal data.
+                raise Refused(refusals.rejection(error, self._db.server, hides_values=True)) from None
 
     def run(self, statements: Iterable[str]) -> None:
-        listed = list(statements)
-        if any(len(each.encode()) > self._db.server.packet_max - PACKET_MARGIN for each in listed):
-            raise values.Unfit("it is larger than the server's max_allowed_packet")
-        self._db.run(listed)
+        self._db.run([refusals.sendable(statement, self._db.server) for statement in statements])
 
     # -- SQL
 
-    def quote(self, name: str) -> str:
-        return quote(name)
+    def selection(self, table: Relation, name: str) -> str:
+        return values.selection(table.columns[name])
 
-    def selection(self, table: Table, name: str) -> str:
-        return values.selection(self._relations[table.address].columns[name])
-
-    def literal(self, table: Table, name: str, value: Any) -> str:
+    def literal(self, table: Relation, name: str, value: Any) -> str:
         if value is None:
             return "NULL"
-        column = self._relations[table.address].columns[name]
+        column = table.columns[name]
         if column.type in values.NUMBERS:
             return values.literal(column, value.decode(errors="replace"))
         if column.charset in UTF8 or (column.charset is None and column.type in AS_TEXT):
             return text_literal(value.decode(errors="replace"))
         return f"_{column.charset} X'{value.hex()}'" if column.charset else f"X'{value.hex()}'"
 
-    def has_value(self, table: Table, name: str, value: Any) -> str:
+    def has_value(self, table: Relation, name: str, value: Any) -> str:
         return f"CAST({self.selection(table, name)} AS BINARY) = X'{value.hex()}'"
 
-    def has_default(self, table: Table, name: str) -> str:
+    def has_default(self, table: Relation, name: str) -> str:
         """MariaDB prints a default as SQL.  MySQL prints a constant bare, and marks the others."""
-        column = self._relations[table.address].columns[name]
+        column = table.columns[name]
         if column.default is None:
             return "TRUE" if column.is_numbered else "FALSE"
         if self._db.server.is_mariadb:
@@ -217,15 +178,11 @@ class MySQLRows(SqlRows):
             is_constant = "DEFAULT_GENERATED" not in column.extra
         return f"{quote(name)} = DEFAULT({quote(name)})" if is_constant else "TRUE"
 
-    def one_row(self, table: Table, condition: str) -> str:
+    def one_row(self, table: Relation, condition: str) -> str:
         return f"{condition} LIMIT 1"
 
 
-def _label(address: Address) -> str:
-    return ".".join(filter(None, address))
-
-
-def _spelled(names: Iterable[str], table: Table) -> list[str]:
+def _spelled(names: Iterable[str], table: Relation) -> list[str]:
     """A foreign key can spell a column in another case than its table does."""
     spellings = {name.lower(): name for name in table.columns}
     return [spellings.get(name.lower(), name) for name in names]

@@ -15,19 +15,17 @@ import pymysql
 from crdtsync.hub.connector import Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import horizon, keys, refusals, requirements, values
-from crdtsync.hub.connectors.mysql.database import SCRIPT_CHARACTERS, quote, quoted
+from crdtsync.hub.connectors.mysql.database import SCRIPT_CHARACTERS, error_number, quote
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import RowFormat, version_at
 from crdtsync.hub.connectors.mysql.schema import Schema
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
+from crdtsync.hub.connectors.sql.refusals import OK, Refused, Results, misfits, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.spec import Flow
 
-OK, STALE = Result(), Result("stale", ROW_EXISTS)
-PACKET_MARGIN = 1024  # bytes
-
-Results = dict[int, Result]  # by the write's index in the batch
+STALE = Result("stale", ROW_EXISTS)
 
 
 class Writer:
@@ -42,46 +40,41 @@ class Writer:
             raise Unavailable(obstacle)
         self.key = KeyColumns(table, sql.key_columns(flow))
         self._key_format = RowFormat(table, self.key.names, schema.charsets)
-        self._is_unique = table.is_unique(list(self.key.names))
+        self._is_unique = table.index_within(self.key.names) is not None
         self.writes: Sequence[Write] = ()
         self.keys: dict[int, Key] = {}  # of the writes, as the table stores them
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         """Call it within a transaction."""
-        self.writes = writes
-        results = {index: misfit for index, write in enumerate(writes) if (misfit := self._screen(index, write))}
-        results |= self.attempt([index for index in range(len(writes)) if index not in results])
+        self.writes, known = writes, misfits(self.flow, writes, self.table.columns)
         for index, write in enumerate(writes):
-            if write.deleted and index not in results:
+            if index not in known and (result := self._screen(index, write)):
+                known[index] = result
+        results = results_of(len(writes), self.attempt, known)
+        for index, write in enumerate(writes):
+            if write.deleted and index not in known and results[index].status == "ok":
                 self.owners.release(keys.texts(self.keys[index]))
-        return [results.get(index, OK) for index in range(len(writes))]
+        return results
 
     def _screen(self, index: int, write: Write) -> Result | None:
         """Note the write's key.  Returns its result if that shows without the server."""
-        if not write.data.keys() <= self.table.columns.keys():
-            return Result("rejected", sql.unknown_column(self.flow, write, self.table.columns))
         try:
             key = self.keys[index] = self.key.stored(write.key_data)
         except (values.Unfit, UnicodeError) as error:
-            return OK if write.deleted else refusals.rejection(error, self.db.server, self.flow)
+            return OK if write.deleted else refusals.rejection(error, self.db.server, hides_values=self.flow.pii)
         is_allowed = self.owners.allow(write, self.key.given(write.key_data), keys.texts(key), is_converted=True)
         return None if is_allowed else self.owners.refusal(write)
 
-    def attempt(self, batch: list[int], *, again: bool = True) -> Results:
-        if not batch:
-            return {}
+    def attempt(self, batch: list[int]) -> Results:
         try:
             with self.db.transaction():
                 return self.apply(batch)
         except (pymysql.MySQLError, values.Unfit, UnicodeError) as error:
             if not refusals.blames_the_row(error):
                 raise
-            if len(batch) == 1 and again and refusals.is_duplicate(error):
-                return self.attempt(batch, again=False)  # somebody else may have just inserted the key
-            if len(batch) == 1:
-                is_absent = self.writes[batch[0]].deleted and refusals.is_about_characters(error)
-                return {batch[0]: OK if is_absent else refusals.rejection(error, self.db.server, self.flow)}
-        return self.attempt(batch[: len(batch) // 2]) | self.attempt(batch[len(batch) // 2 :])
+            is_absent = self.writes[batch[0]].deleted and error_number(error) in refusals.CHARACTERS
+            result = OK if is_absent else refusals.rejection(error, self.db.server, hides_values=self.flow.pii)
+            raise Refused(result, is_duplicate=error_number(error) == refusals.DUPLICATE) from None
 
     def apply(self, batch: list[int]) -> Results:
         writes, stored = self.writes, self.keys
@@ -127,12 +120,14 @@ class Writer:
                 changed = self.literals(self.writes[index].changed)
                 if assignments := [f"{quote(name)} = {v}" for name, v in changed.items() if name not in self.key.names]:
                     where = self.row_with(self.keys[index])
-                    yield self.sendable(f"UPDATE {self.table.sql} SET {', '.join(assignments)} WHERE {where}")
+                    yield refusals.sendable(
+                        f"UPDATE {self.table.sql} SET {', '.join(assignments)} WHERE {where}", self.db.server
+                    )
 
     def literals(self, data: Mapping[str, Any]) -> dict[str, str]:
         """Without the columns that the server computes."""
         pairs = ((self.table.columns[name], value) for name, value in data.items())
-        return {column.name: values.literal(column, value) for column, value in pairs if not column.is_computed}
+        return {column.name: values.literal(column, value) for column, value in pairs if not column.generated}
 
     def new_row(self, index: int, data: Mapping[str, Any]) -> dict[str, str]:
         return self.literals({**data, **dict(zip(self.key.names, self.keys[index], strict=True))})
@@ -141,14 +136,10 @@ class Writer:
         """Rows in succession share a statement if they have the same columns."""
         for names, group in groupby(rows, tuple):
             for tuples in within_size((f"({', '.join(row.values())})" for row in group), len, SCRIPT_CHARACTERS):
-                yield self.sendable(f"INSERT INTO {self.table.sql} ({quoted(names)}) VALUES {', '.join(tuples)}")
-
-    def sendable(self, statement: str) -> str:
-        """The server would close the connection on a larger one."""
-        limit = self.db.server.packet_max - PACKET_MARGIN
-        if 4 * len(statement) > limit and len(statement.encode()) > limit:
-            raise values.Unfit("it is larger than the server's max_allowed_packet")
-        return statement
+                yield refusals.sendable(
+                    f"INSERT INTO {self.table.sql} ({self.table.quoted(names)}) VALUES {', '.join(tuples)}",
+                    self.db.server,
+                )
 
     def read_back(self, batch: list[int]) -> Results:
         """The rows are locked, so the end of the log is after every earlier change to them and before this commit."""

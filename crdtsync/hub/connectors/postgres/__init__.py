@@ -48,7 +48,7 @@ from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefu
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres import checks, fence, identity
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
-from crdtsync.hub.connectors.postgres.database import Database, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import Database, refusal, unavailable_on_error
 from crdtsync.hub.connectors.postgres.epoch import Epochs
 from crdtsync.hub.connectors.postgres.ids import PostgresNumbering
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
@@ -59,7 +59,7 @@ from crdtsync.hub.connectors.postgres.replication import Replication
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.postgres.snapshot import Snapshot
 from crdtsync.hub.connectors.postgres.whole_rows import PostgresRows
-from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS, Writer
+from crdtsync.hub.connectors.postgres.writer import Writer
 from crdtsync.hub.connectors.sql.connector import SqlServer
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
@@ -141,12 +141,9 @@ class Postgres(SqlServer):
                 with self.db.joined(defers=defers):
                     yield
             except psycopg2.Error as error:
-                if not (error.pgcode or "").startswith(REFUSALS):
-                    raise
+                result = refusal(error)
                 self._was_refused = True
-                reason = (error.diag.message_primary or "").partition(': "')[0]  # the rest quotes the row's values
-                curable = error.pgcode in CURABLE
-                raise TransactionRefused(f"PostgreSQL refused the row: {reason}.", curable=curable) from None
+                raise TransactionRefused(result.reason, curable=result.curable) from None
 
     def close(self) -> None:
         self.db.close()

@@ -7,7 +7,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from crdtsync.hub.connectors.postgres.database import OTHER_KINDS, Database, table_name, unavailable_on_error
+from crdtsync.hub.connectors.postgres.database import (
+    OTHER_KINDS,
+    Database,
+    column_names_sql,
+    table_name,
+    unavailable_on_error,
+)
 from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
 
@@ -39,12 +45,6 @@ def _resource(oid: str) -> str:
         FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace WHERE r.oid = {oid})"""
 
 
-def _column_names(table: str, numbers: str) -> str:
-    return f"""ARRAY(
-        SELECT attname FROM unnest({numbers}) WITH ORDINALITY k (number, rank)
-        JOIN pg_attribute ON attrelid = {table} AND attnum = number ORDER BY rank)"""
-
-
 # A column of a domain is described by the type at the bottom of the domain.
 TABLES = f"""
     SELECT {_resource("c.oid")}, relname, nspname, relkind, relpersistence = 'p',
@@ -60,13 +60,13 @@ TABLES = f"""
                     SELECT typbasetype, typtypmod, depth + 1 FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd')
                 SELECT * FROM chain ORDER BY depth DESC LIMIT 1) base JOIN pg_type t ON t.oid = base.oid
             WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
-        (SELECT json_agg(json_build_array(indisprimary, {_column_names("c.oid", "indkey[:indnkeyatts - 1]")})
+        (SELECT json_agg(json_build_array(indisprimary, {column_names_sql("c.oid", "indkey[:indnkeyatts - 1]")})
                 ORDER BY indexrelid)
             FROM pg_index WHERE indrelid = c.oid AND indisunique AND indisvalid
                 AND indpred IS NULL AND indexprs IS NULL),
         (SELECT json_agg(json_build_array(
-                {_column_names("conrelid", "conkey")}, {_resource("confrelid")},
-                {_column_names("confrelid", "confkey")}, confdeltype, confupdtype, condeferrable) ORDER BY f.oid)
+                {column_names_sql("conrelid", "conkey")}, {_resource("confrelid")},
+                {column_names_sql("confrelid", "confkey")}, confdeltype, confupdtype, condeferrable) ORDER BY f.oid)
             FROM pg_constraint f WHERE conrelid = c.oid AND contype = 'f' AND NOT EXISTS (
                 SELECT FROM pg_constraint whole WHERE whole.oid = f.conparentid AND whole.conrelid = c.oid))
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace

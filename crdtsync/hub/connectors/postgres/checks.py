@@ -10,14 +10,16 @@ from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.postgres.database import Database, MissingTable, NotATable, Relation, table_name
+from crdtsync.hub.connectors.postgres.database import Database, Relation, table_name
 from crdtsync.hub.connectors.postgres.ids import sequence_problems
 from crdtsync.hub.connectors.postgres.publication import Publication, identity_fix, obstacles
 from crdtsync.hub.connectors.postgres.services import service_of
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
-from crdtsync.hub.connectors.sql import quote, quoted, table_modes
+from crdtsync.hub.connectors.sql import checks, quote, quoted
+from crdtsync.hub.connectors.sql.tables import MissingTable, NotATable
 from crdtsync.hub.spec import Flow
 
+TYPES = checks.Types(text="text", key="text", serial="bigserial", moment="timestamptz", now="now()")
 REPLICATION = """
     SELECT current_setting('wal_level'), current_setting('max_replication_slots')::int,
         (SELECT count(*) FROM pg_replication_slots), current_setting('max_slot_wal_keep_size') = '-1',
@@ -48,7 +50,8 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
             table = db.table(flow.resource)
         except MissingTable as error:
             yield from _creation(db, flow, user) if flow.table_like else ()
-            yield Problem(f"{error} Choose the types, then run: {_create_table(flow)}", flow, "resource")
+            fix = f"CREATE TABLE {table_name(flow.resource)} {checks.new_table(flow, TYPES, quote)};"
+            yield Problem(f"{error} Choose the types, then run: {fix}", flow, "resource")
             continue
         except NotATable as error:
             yield Problem(str(error), flow, "resource")
@@ -58,7 +61,7 @@ def check(db: Database, publication: Publication, flows: Sequence[Flow]) -> Iter
             yield Problem(f"The role cannot use the schema of {flow.resource}. Run: {grant}", flow, "resource")
             continue
         yield from _privileges(db, flow, table, user)
-        yield from _columns(db, flow, table)
+        yield from checks.server_column_problems(flow, table, TYPES, [row[0] for row in db.query(REQUIRED, table.oid)])
         yield from sequence_problems(db, flow) if flow.outbound and flow.options.mode != "history" else ()
         for reason in hidden_rows(db, table, flow, flows) if flow.options.mode != "outbox" or flow.backfill else ():
             yield Problem(reason, flow, "resource", warning=not (flow.inbound and flow.backfill))
@@ -112,14 +115,8 @@ def _publication(db: Database, publication: Publication, tables: Sequence[Relati
 
 
 def _privileges(db: Database, flow: Flow, table: Relation, user: str) -> Iterator[Problem]:
-    needed = {
-        "SELECT": True,
-        "INSERT": flow.outbound and (flow.creates or flow.options.mode == "history"),
-        "UPDATE": flow.outbound,
-        "DELETE": flow.outbound and flow.deletes,
-    }
     query = "SELECT has_table_privilege(%s::oid, %s)"
-    if lacking := ", ".join(name for name, need in needed.items() if need and not db.one(query, table.oid, name)):
+    if lacking := ", ".join(name for name in checks.privileges(flow) if not db.one(query, table.oid, name)):
         grant = f"GRANT {lacking} ON {table.sql} TO {user};"
         yield Problem(f"The role lacks privileges on {table.name}. Run: {grant}", flow, "resource")
 
@@ -136,57 +133,10 @@ def _creation(db: Database, flow: Flow, user: str) -> Iterator[Problem]:
         yield Problem(f"The role has no schema for the tables. Run: {fix}", flow, "table_like")
 
 
-def _own_columns(flow: Flow) -> dict[str, str]:
-    """The columns that a flow's mode needs, with their types."""
-    options = flow.options
-    if options.mode == "outbox":
-        ordered = {options.order_column: "timestamptz NOT NULL DEFAULT now()"} if options.order_column else {}
-        return {
-            options.id_column: "bigserial",
-            **ordered,
-            **({options.type_column: "text"} if options.delete_types else {}),
-        }
-    return options.history_columns if options.mode == "history" else {}
-
-
-def _create_table(flow: Flow) -> str:
-    columns = dict.fromkeys(sql.named_columns(flow), "text") | _own_columns(flow)
-    definitions = ", ".join(f"{quote(name)} {kind}" for name, kind in columns.items())
-    primary = quoted(table_modes.primary_key(flow))
-    return f"CREATE TABLE {table_name(flow.resource)} ({definitions}, PRIMARY KEY ({primary}));"
-
-
-def _columns(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:
-    def add_column(name: str, kind: str) -> str:
-        return f"ALTER TABLE {table.sql} ADD COLUMN {quote(name)} {kind};"
-
-    own = _own_columns(flow)
-    yield from table_modes.column_problems(flow, table.name, table.columns, own, add_column)
-    required = [name for (name,) in db.query(REQUIRED, table.oid) if name not in own]
-    yield from table_modes.unfilled_columns(flow, table.name, required)
-
-
 def _key(flow: Flow, table: Relation) -> Iterator[Problem]:
-    keys, options = sql.key_columns(flow), flow.options
-    if options.mode == "outbox":
-        order = table.row_keys[0].columns[0] if table.row_keys else ""
-        if flow.backfill and not options.order_column and (not order or table.columns[order].parser is UUID):
-            message = f"The key of {table.name} does not order its rows. Set `order_column`, or backfill = false."
-            yield Problem(message, flow, "mode", warning=True)
-    elif options.mode == "history":
-        for index in table.indexes:
-            if index.unique and set(index.columns) <= set(keys):
-                message = (
-                    f"The index {index.sql} allows only one row for each key. Add {options.valid_from_column} to it."
-                )
-                yield Problem(message, flow, "key")
-        if not any(set(index.columns[: len(keys)]) == set(keys) for index in table.indexes):
-            fix = f"CREATE INDEX ON {table.sql} ({quoted(keys)});"
-            yield Problem(f"Every write would read all of {table.name}. Run: {fix}", flow, "key", warning=True)
-    elif not any(index.unique and set(index.columns) <= set(keys) for index in table.indexes):
-        fix = f"CREATE UNIQUE INDEX ON {table.sql} ({quoted(keys)});"
-        message = f"The key of {table.name} is not unique, so several rows can be one record. Run: {fix}"
-        yield Problem(message, flow, "key", warning=not flow.outbound)
+    index = f"INDEX ON {table.sql} ({quoted(sql.key_columns(flow))});"
+    orders_rows = bool(table.key) and table.columns[table.key[0]].parser is not UUID
+    return checks.server_key_problems(flow, table, f"CREATE UNIQUE {index}", f"CREATE {index}", orders_rows=orders_rows)
 
 
 def _identity(db: Database, flow: Flow, table: Relation) -> Iterator[Problem]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
@@ -11,12 +12,13 @@ from typing import Any
 import psycopg2
 from psycopg2 import errors, extensions
 
-from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connector import Result, Unavailable
 from crdtsync.hub.connectors.postgres import poolers, values
 from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.settings import Settings
-from crdtsync.hub.connectors.sql import hub_marks, quote
+from crdtsync.hub.connectors.sql import hub_marks, quote, tables
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
+from crdtsync.hub.connectors.sql.tables import Index, MissingTable, NotATable, Table
 from crdtsync.hub.kit import jsontext
 
 SERVER_VERSION_MIN = 14_0000  # pgoutput passes on logical messages, which mark the hub's own writes
@@ -48,13 +50,30 @@ SAVEPOINT = (
     "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_nestloop TO DEFAULT; RELEASE crdtsync",
     "ROLLBACK TO crdtsync; RELEASE crdtsync",
 )
+# SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
+REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
+CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: a foreign key, or a value that is taken
 
+FIXED_LENGTH = re.compile(r"character\((\d+)\)")
 OTHER_KINDS = {"v": "a view", "m": "a materialized view", "f": "a foreign table", "S": "a sequence", "i": "an index"}
 
-TABLE = """
+
+def column_names_sql(table: str, numbers: str) -> str:
+    """The names of some columns, from the table's OID and an array of their numbers."""
+    return f"""ARRAY(
+        SELECT attname::text FROM unnest({numbers}) WITH ORDINALITY k (number, rank)
+        JOIN pg_attribute ON attrelid = {table} AND attnum = number ORDER BY rank)"""
+
+
+def rows_sql(entry: str) -> str:
+    """`Relation.rows`, from the alias of a row of pg_class."""
+    return f"CASE {entry}.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || {entry}.oid::regclass::text"
+
+
+TABLE = f"""
     SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind, relreplident, relpersistence = 'p',
         (SELECT json_agg(json_build_array(
-                attname, format_type(atttypid, atttypmod), atttypid::int8, attnotnull, attgenerated != '',
+                attname, NOT attnotnull, attgenerated != '', format_type(atttypid, atttypmod), atttypid::int8,
                 (SELECT typtype IN ('b', 'e') AND typarray != 0 AND typdelim = ',' AND typname != 'json'
                     AND (atttypmod < 0 OR typname IN ('numeric', 'timestamp', 'timestamptz', 'varchar'))
                     FROM pg_type WHERE oid = atttypid),
@@ -66,11 +85,10 @@ TABLE = """
             ) ORDER BY attnum)
             FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
         (SELECT json_agg(json_build_array(
-                ARRAY(SELECT attname FROM unnest(indkey) WITH ORDINALITY k (number, rank)
-                    JOIN pg_attribute ON attrelid = c.oid AND attnum = number WHERE rank <= indnkeyatts ORDER BY rank),
-                indexrelid::regclass::text, indisunique AND indpred IS NULL,
-                indimmediate AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident),
-                indimmediate) ORDER BY NOT indisprimary, indexrelid)
+                {column_names_sql("c.oid", "indkey[:indnkeyatts - 1]")},
+                indexrelid::regclass::text, indisunique AND indpred IS NULL, indimmediate,
+                indimmediate AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)
+            ) ORDER BY NOT indisprimary, indexrelid)
             FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indexprs IS NULL),
         relkind = 'p' OR relhasrules OR relrowsecurity
             OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND (NOT tgisinternal OR tgfoid IN (
@@ -82,51 +100,31 @@ TABLE = """
 
 
 @dataclass
-class Column:
+class Column(tables.Column):
     type: str  # as SQL
     parser: values.Parser | None
-    not_null: bool
-    generated: bool
     scalar: bool  # an array of its type takes the same texts as the column, with the exception of `length_max`
     length_max: int | None  # of a varchar
     unbounded: bool = False  # a value can take megabytes
     lenient: bool = False  # different texts can be equal in it, as those that differ by case
 
-
-@dataclass
-class Index:
-    columns: list[str]
-    sql: str  # its name
-    unique: bool
-    identity: bool  # it is the table's replica identity
-    immediate: bool
+    @property
+    def fixed_length(self) -> int:
+        """That of a char(n), or 0."""
+        return int(match[1]) if (match := FIXED_LENGTH.fullmatch(self.type)) else 0
 
 
 @dataclass
-class Relation:
-    """A table."""
+class Relation(Table):
+    """Its `rows` include those of its partitions, and not those of tables that inherit from it."""
 
+    columns: dict[str, Column]
     oid: int
-    schema: str
-    name: str
-    sql: str  # its qualified and quoted name
     partitioned: bool
     logged: bool
-    columns: dict[str, Column]
-    indexes: list[Index]  # the primary key first
     identity: list[str]  # the columns that the stream reports of a deleted row
     reactive: bool  # an insert or update may do more or less than it says: triggers, rules, policies or cascades
     json_nulls: Collection[str] = ()  # the columns that are read with `values.json_or_null`
-
-    @property
-    def rows(self) -> str:
-        """Its rows in SQL: with those of its partitions, and without those of tables that inherit from it."""
-        return self.sql if self.partitioned else f"ONLY {self.sql}"
-
-    @property
-    def row_keys(self) -> list[Index]:
-        """The indexes that tell all rows apart."""
-        return [i for i in self.indexes if i.unique and all(self.columns[name].not_null for name in i.columns)]
 
     @cached_property
     def parsers(self) -> values.Columns:
@@ -136,18 +134,23 @@ class Relation:
         return values.json_or_null if name in self.json_nulls and of_type is jsontext.loads else of_type
 
 
-class MissingTable(Unavailable):
-    """A flow's resource does not exist."""
-
-
-class NotATable(Unavailable):
-    """A flow's resource is a view or the like."""
-
-
 def explain(error: psycopg2.Error) -> str:
     message = error.diag.message_primary or " ".join(str(error).split())
     advice = " `crdtsync hub check` shows what to change." if (error.pgcode or "")[:2] in ("42", "55") else ""
     return f"PostgreSQL: {message.rstrip('.')}.{advice}"
+
+
+def reason_of(error: psycopg2.Error) -> str:
+    """Without the detail, and without what follows a colon, both of which quote a row's values."""
+    return (error.diag.message_primary or "").partition(': "')[0]
+
+
+def refusal(error: psycopg2.Error, *also: str, shows_values: bool = False) -> Result:
+    """The result for the row that an error blames.  Raises any other error, unless its SQLSTATE is in `also`."""
+    if not (error.pgcode or "").startswith((*REFUSALS, *also)):
+        raise error
+    reason = error.diag.message_primary if shows_values else reason_of(error)
+    return Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=error.pgcode in CURABLE)
 
 
 @contextmanager
@@ -350,20 +353,18 @@ class Database:
 
     def _describe(self, name_sql: str, shown: str) -> Relation:
         if not (rows := self.prepared("crdtsync_table", TABLE, name_sql)):
-            raise self._why_missing(name_sql, shown)
+            kind = self.one("SELECT relkind FROM pg_class WHERE oid = to_regclass(%s)", name_sql)
+            raise MissingTable(shown) if kind is None else NotATable(shown, OTHER_KINDS.get(kind, "not a table"))
         oid, schema, name, sql, kind, identity, logged, attributes, index_rows, reactive = rows[0]
-        columns = {name: Column(type_, self.parser(oid), *rest) for name, type_, oid, *rest in attributes or ()}
-        indexes = [Index(*row) for row in index_rows or ()]
-        reported = list(columns) if identity == "f" else next((i.columns for i in indexes if i.identity), [])
-        return Relation(oid, schema, name, sql, kind == "p", logged, columns, indexes, reported, reactive)
-
-    def _why_missing(self, name_sql: str, shown: str) -> Unavailable:
-        kind = self.one("SELECT relkind FROM pg_class WHERE oid = to_regclass(%s)", name_sql)
-        if kind is None:
-            return MissingTable(f"The database has no table {shown!r}. Create it, or correct `resource`.")
-        return NotATable(
-            f"{shown!r} is {OTHER_KINDS.get(kind, 'not a table')}. The hub reads and writes only tables, since only "
-            "their changes are in the log. Name a table in `resource`, with one flow for each table that you need."
+        columns = {
+            column: Column(nullable, generated, type_, self.parser(type_oid), *rest)
+            for column, nullable, generated, type_, type_oid, *rest in attributes or ()
+        }
+        indexes = [Index(*row[:-1]) for row in index_rows or ()]
+        reported = list(columns) if identity == "f" else next((row[0] for row in index_rows or () if row[-1]), [])
+        own_rows = sql if kind == "p" else f"ONLY {sql}"
+        return Relation(
+            schema, name, shown, sql, own_rows, columns, indexes, oid, kind == "p", logged, reported, reactive
         )
 
 

@@ -81,15 +81,9 @@ def _key_parts(layout: _Layout, name: str, texts: Sequence[str]) -> list[Any]:
     if parser is int:
         with suppress(ValueError):
             return list(map(int, texts))
-    return [_comparable(values.parse(parser, _padded(layout, name, text))) for text in texts]
-
-
-def _padded(layout: _Layout, name: str, text: str) -> str:
-    """As a column of the type char(n) stores it."""
-    column = layout.source.table.columns.get(name)
-    if column is None or not column.type.startswith("character(") or not column.type.endswith(")"):
-        return text
-    return text.rstrip(" ").ljust(int(column.type[len("character(") : -1]))
+    if (column := layout.source.table.columns.get(name)) and (length := column.fixed_length):
+        texts = [text.rstrip(" ").ljust(length) for text in texts]
+    return [_comparable(values.parse(parser, text)) for text in texts]
 
 
 def _comparable(value: Any) -> Any:
@@ -267,7 +261,7 @@ class Decoder:
 
     def _source_of(self, oid: int, schema: str, name: str) -> Source | None:
         for source in self.sources:
-            if (source.table.schema, source.table.name) == (schema, name):
+            if source.table.address == (schema, name):
                 return source
         renamed = next((source for source in self.sources if source.table.oid == oid), None)
         if renamed is None or self.is_current(renamed):

@@ -11,6 +11,7 @@ from crdtsync.hub.connectors.postgres.database import Transaction
 from crdtsync.hub.connectors.postgres.ids import advance_sequences
 from crdtsync.hub.connectors.postgres.writer import Stored, Writer
 from crdtsync.hub.connectors.sql import KEY_TAKEN, quote, quoted
+from crdtsync.hub.connectors.sql.refusals import Results
 
 # Types that store a key as it is given, and whose equality may ignore more than that.
 VERBATIM = ("text", "citext", "character varying")
@@ -37,11 +38,11 @@ class Renamer(Writer):
                 self.similar_keys.vacated(write)
         return results
 
-    def _meeting_other_keys(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+    def _meeting_other_keys(self, transaction: Transaction, batch: list[int]) -> Results:
         """The row under a key that only compares as equal to the new one may be the very row that moves."""
         return {}
 
-    def _upsert(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+    def _upsert(self, transaction: Transaction, batch: list[int]) -> Results:
         if self.slot:
             self._mark(transaction, batch)
         names = ", ".join(map(self.db.literal, self.keys))

@@ -42,18 +42,18 @@ def _needs_whole_rows(flow: Flow) -> bool:
 
 
 class Source(TableSource):
+    table: Relation
+
     def __init__(self, resource: str, table: Relation, flows: Sequence[Flow]) -> None:
-        super().__init__(resource, flows)
-        self.table, readers = table, self.readers
-        mapped = {name for flow in readers for _, name in sql.missing_columns(flow, ())}
+        super().__init__(resource, table, flows)
+        mapped = {name for flow in self.readers for _, name in sql.missing_columns(flow, ())}
         self.replicated = {name for name, column in table.columns.items() if name in mapped and not column.generated}
         # A deletion reports only the replica identity.  If that is not the key, the hub finds the record by alias.
         self.alias = [] if self.outbox or set(self.keys) <= set(table.identity) else table.identity
         unique = [index for index in table.indexes if index.unique and set(index.columns) <= set(self.keys)]
         self.always_unique = any(index.immediate for index in unique)
-        self.unique_at_commit = bool(unique) and not self.always_unique and not self.outbox
-        self._shares_keys = not unique and self.leaves_rows_out
-        self.plain = not (self.outbox or self.alias or self.unique_at_commit or self._shares_keys)
+        self.unique_at_commit = self.is_unique and not self.always_unique and not self.outbox
+        self.plain = self.plain and not (self.alias or self.unique_at_commit)
 
     @cached_property
     def used(self) -> set[str]:
@@ -75,17 +75,12 @@ class Source(TableSource):
         return next((names for names in choices if not any(self.table.columns[n].generated for n in names)), [])
 
     def complete(self, event: Event) -> Event:
-        """Add what the row says about the event."""
-        data = event.data
-        event.shares_key = self._shares_keys
         if self.unique_at_commit and event.type == "insert":
             event.previous = dict.fromkeys(self.keys)
         if self.alias:
-            event.ref = f"{self.resource}:{[str(data.get(name)) for name in self.alias]}"
+            event.ref = f"{self.resource}:{[str(event.data.get(name)) for name in self.alias]}"
             event.aliases = [event.ref]
-        if self.outbox:
-            self.read_outbox_row(event, self.outbox)
-        return event
+        return super().complete(event)
 
     def read(self, rows: Iterable[Sequence[Any]], version: int, *, own: bool = False) -> list[Event]:
         """The events for rows that a query returned as text."""

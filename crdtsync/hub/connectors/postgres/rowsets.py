@@ -87,7 +87,7 @@ def _row_set(
 
     def items(name: str) -> list[Any]:
         found, column = [row[name] for row in sources[name]], table.columns[name]
-        if column.not_null and column.parser is jsontext.loads:  # None can then only stand for JSON's null
+        if not column.nullable and column.parser is jsontext.loads:  # None can then only stand for JSON's null
             return [JSON_NULL if item is None else item for item in found]
         return found
 

@@ -14,7 +14,6 @@ from crdtsync.hub.connectors.postgres.database import Column, Relation
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 
 INTEGER = re.compile(r"\s*[-+]?[0-9]{1,100}\s*")
-FIXED_LENGTH = re.compile(r"character\((\d+)\)")
 
 
 class SimilarKeys:
@@ -45,7 +44,7 @@ class SimilarKeys:
 
     def _are_all_unchanged(self, writes: Sequence[Write]) -> bool:
         """The common cases, quickly."""
-        if self._owners.has_claims or any(FIXED_LENGTH.fullmatch(column.type) for column in self._columns):
+        if self._owners.has_claims or any(column.fixed_length for column in self._columns):
             return False
         integers = [name for name, column in zip(self._keys, self._columns, strict=True) if column.parser is int]
         texts = (str(write.key_data[name]) for name in integers for write in writes)
@@ -78,6 +77,6 @@ class SimilarKeys:
     def _stored_form(self, column: Column, text: str) -> str:
         if column.parser is int and INTEGER.fullmatch(text):
             return str(int(text))
-        if length := FIXED_LENGTH.fullmatch(column.type):  # the hub reads the padding, but few sources have it
-            return text.rstrip(" ").ljust(int(length[1]) if self._is_read else 0)
+        if length := column.fixed_length:  # the hub reads the padding, but few sources have it
+            return text.rstrip(" ").ljust(length if self._is_read else 0)
         return text

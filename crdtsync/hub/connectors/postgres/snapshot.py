@@ -45,10 +45,10 @@ class Snapshot:
         self._share = share_filter(flow, table)
         is_current = f"t.{quote(options.current_column)}" if history else "true"
         self._rows = f"{table.rows} t WHERE {is_current} AND {self._share.sql}"
-        self._order = sql.key_columns(flow) if history else next((index.columns for index in table.row_keys), [])
+        self._order = sql.key_columns(flow) if history else table.key
         self._resumable = bool(self._order)
         if first := options.order_column:
-            self._resumable &= first in table.columns and table.columns[first].not_null
+            self._resumable &= first in table.columns and not table.columns[first].nullable
             self._order = list(dict.fromkeys([first, *self._order]))
         self._order_sql = ", ".join(f"t.{quote(name)}" for name in self._order)
         self._values = [f"t.{quote(name)}" for name in self._names]

@@ -8,17 +8,14 @@ from typing import NamedTuple
 import psycopg2
 
 from crdtsync.hub.connector import Write
-from crdtsync.hub.connectors.postgres.database import Database, Relation, Transaction
+from crdtsync.hub.connectors.postgres.database import Database, Relation, Transaction, column_names_sql, rows_sql
 from crdtsync.hub.connectors.postgres.rowsets import Rows, row_sets
 from crdtsync.hub.connectors.sql import quote
 
-_ROWS = "CASE {0}.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || {0}.oid::regclass::text"
-_NAMES = """ARRAY(SELECT attname::text FROM unnest({1}) WITH ORDINALITY k (number, rank)
-    JOIN pg_attribute ON attrelid = {0}.oid AND attnum = number ORDER BY rank)"""
 # Not one within a table, where a batch can cure itself; one that old rows may violate; or one under a policy.
 CONSTRAINT = f"""
-    SELECT child.oid, {_ROWS.format("child")}, {_NAMES.format("child", "conkey")},
-        parent.oid, {_ROWS.format("parent")}, {_NAMES.format("parent", "confkey")}
+    SELECT child.oid, {rows_sql("child")}, {column_names_sql("conrelid", "conkey")},
+        parent.oid, {rows_sql("parent")}, {column_names_sql("confrelid", "confkey")}
     FROM pg_constraint JOIN pg_class child ON child.oid = conrelid JOIN pg_class parent ON parent.oid = confrelid
         JOIN pg_namespace n ON n.oid = child.relnamespace
     WHERE (nspname, child.relname, conname) = (%s, %s, %s) AND conrelid != confrelid AND convalidated

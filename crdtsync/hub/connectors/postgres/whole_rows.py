@@ -4,37 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
 from typing import Any
 
 import psycopg2
 
-from crdtsync.hub.connector import Result, Unavailable, Write
+from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import values
 from crdtsync.hub.connectors.postgres.database import (
     Database,
-    MissingTable,
-    NotATable,
     Relation,
     Transaction,
-    explain,
+    column_names_sql,
+    reason_of,
+    refusal,
+    rows_sql,
     tree_sql,
     unavailable_on_error,
 )
 from crdtsync.hub.connectors.postgres.rowsets import row_sets
-from crdtsync.hub.connectors.postgres.writer import CURABLE, REFUSALS
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.connectors.sql.dialect import (
-    ACTIONS,
-    CONSTANT,
-    Address,
-    ForeignKey,
-    Refused,
-    Row,
-    SqlRows,
-    Table,
-    Unreadable,
-)
+from crdtsync.hub.connectors.sql.dialect import ACTIONS, CONSTANT, ForeignKey, Row, SqlRows, Unreadable
+from crdtsync.hub.connectors.sql.refusals import Refused
+from crdtsync.hub.connectors.sql.tables import Address, MissingTable, NotATable
 from crdtsync.hub.kit.batching import within_size
 from crdtsync.hub.spec import Flow
 
@@ -42,14 +35,10 @@ FETCH_FIRST, FETCH_MAX, FETCH_BYTES = 64, 8192, 2 << 20  # the number of rows do
 SCRIPT_CHARACTERS = 1_000_000  # of the statements in one round trip
 # Classes of SQLSTATE: a privilege or an operator is missing, or a value cannot be sent.
 UNREADABLE = ("42", "22", "0A")
-_NAMES = """ARRAY(SELECT attname::text FROM unnest({1}) WITH ORDINALITY k (number, rank)
-    JOIN pg_attribute ON attrelid = {0} AND attnum = number ORDER BY rank)"""
 # Also those to a partition of the table, or to the table whose partition it is.
 FOREIGN_KEYS = f"""
     SELECT nspname, child.relname, pg_table_is_visible(child.oid), has_schema_privilege(n.oid, 'usage'),
-        {_NAMES.format("conrelid", "conkey")},
-        CASE parent.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || parent.oid::regclass::text,
-        {_NAMES.format("confrelid", "confkey")},
+        {column_names_sql("conrelid", "conkey")}, {rows_sql("parent")}, {column_names_sql("confrelid", "confkey")},
         CASE confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' END,
         row_security_active(child.oid)
     FROM pg_constraint JOIN pg_class child ON child.oid = conrelid JOIN pg_class parent ON parent.oid = confrelid
@@ -66,7 +55,7 @@ DEFAULTS = """
 """
 
 
-class PostgresRows(SqlRows):
+class PostgresRows(SqlRows[Relation]):
     insert_option = "OVERRIDING SYSTEM VALUE"
 
     def __init__(self, db: Database, flows: Sequence[Flow]) -> None:
@@ -83,38 +72,22 @@ class PostgresRows(SqlRows):
 
     # -- tables
 
-    def table_of(self, resource: str) -> Table:
-        relation = self._relation_of(resource)
-        address = (relation.schema, relation.name)
-        self._relations[address], self._labels[address] = relation, resource
-        return self.table(address)
-
-    def _relation_of(self, resource: str) -> Relation:
+    def table_of(self, resource: str) -> Relation:
         if resource not in self._by_resource:
-            self._by_resource[resource] = self._db.table(resource)
+            table = self._by_resource[resource] = self._db.table(resource)
+            self._labels.setdefault(table.address, resource)
         return self._by_resource[resource]
 
-    def table(self, address: Address) -> Table:
+    def table(self, address: Address) -> Relation:
         label = self._labels.get(address, ".".join(address).removeprefix("public."))
         if address in self._closed:
             raise Unreadable(f"The role may not use the schema of {label}.")
         if address not in self._relations:
             try:
-                self._relations[address] = self._db.table(".".join(address))
+                self._relations[address] = replace(self._db.table(".".join(address)), label=label)
             except (MissingTable, NotATable):
                 raise Unreadable(f"The database has no table {label}.") from None
-        relation = self._relations[address]
-        columns = relation.columns
-        return Table(
-            address,
-            label,
-            relation.sql,
-            relation.rows,
-            list(columns),
-            key=next((index.columns for index in relation.row_keys), []),
-            computed={name for name, column in columns.items() if column.generated},
-            nullable={name for name, column in columns.items() if not column.not_null},
-        )
+        return self._relations[address]
 
     def resources(self) -> dict[Address, str]:
         """Not by to_regclass, which fails for a schema that the role may not use."""
@@ -126,10 +99,9 @@ class PostgresRows(SqlRows):
                 AND (name = nspname || '.' || relname OR name = relname AND pg_table_is_visible(c.oid))"""
         return {(schema, table): name for schema, table, name in self._db.query(query, names)}
 
-    def foreign_keys_to(self, table: Table) -> list[ForeignKey]:
+    def foreign_keys_to(self, table: Relation) -> list[ForeignKey]:
         if table.address not in self._foreign_keys:
-            oid = str(self._relations[table.address].oid)
-            rows = self._db.prepared("crdtsync_foreign_keys", FOREIGN_KEYS, oid)
+            rows = self._db.prepared("crdtsync_foreign_keys", FOREIGN_KEYS, str(table.oid))
             self._foreign_keys[table.address] = [self._foreign_key(row) for row in rows]
         return self._foreign_keys[table.address]
 
@@ -141,31 +113,35 @@ class PostgresRows(SqlRows):
         on_delete = ACTIONS.get(action, "none")
         return ForeignKey((schema, name), label, columns, parent_rows, referenced, on_delete, has_policies)
 
-    def _defaults_of(self, table: Table) -> dict[str, tuple[str, str]]:
+    def _defaults_of(self, table: Relation) -> dict[str, tuple[str, str]]:
         """By column, its kind of identity and its default in SQL."""
         if table.address not in self._defaults:
-            rows = self._db.query(DEFAULTS, self._relations[table.address].oid)
+            rows = self._db.query(DEFAULTS, table.oid)
             self._defaults[table.address] = {name: (identity, default) for name, identity, default in rows}
         return self._defaults[table.address]
 
-    def fixed_columns(self, table: Table) -> Collection[str]:
+    def fixed_columns(self, table: Relation) -> Collection[str]:
         return [name for name, (identity, _) in self._defaults_of(table).items() if identity == "a"]
 
     # -- reading
 
-    def find(self, flow: Flow, table: Table, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
-        relation, keys = self._relations[table.address], sql.key_columns(flow)
+    def find(self, flow: Flow, table: Relation, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
+        keys = sql.key_columns(flow)
         found = self._find(table, keys, writes, list(range(len(writes))))
         # A write leaves the row of a key alone that the table only takes for the same.
-        exact = [(name, table.columns.index(name)) for name in keys if relation.columns[name].lenient]
+        exact = [
+            (name, place) for name, place in zip(keys, table.places(keys), strict=True) if table.columns[name].lenient
+        ]
         return [(at, row) for at, row in found if all(row[place] == writes[at].key_data[name] for name, place in exact)]
 
-    def _find(self, table: Table, keys: list[str], writes: Sequence[Write], batch: list[int]) -> list[tuple[int, Row]]:
+    def _find(
+        self, table: Relation, keys: list[str], writes: Sequence[Write], batch: list[int]
+    ) -> list[tuple[int, Row]]:
         """A key that does not fit its column fails the query, so the halves are tried."""
         columns = ", ".join(f"t.{quote(name)}" for name in table.columns)
         try:
             found: list[tuple[int, Row]] = []
-            for rows in row_sets(self._db, self._relations[table.address], keys, writes, batch, [{}] * len(batch)):
+            for rows in row_sets(self._db, table, keys, writes, batch, [{}] * len(batch)):
                 same = " AND ".join(f"t.{quote(name)} = {rows.columns[name]}" for name in keys)
                 same += f" AND t.{quote(keys[0])} = ANY ({rows.key_array})" if rows.key_array else ""
                 select = f"SELECT v.n, {columns} FROM {rows.relation} JOIN {table.rows} t ON {same}"
@@ -180,7 +156,7 @@ class PostgresRows(SqlRows):
         half = len(batch) // 2
         return self._find(table, keys, writes, batch[:half]) + self._find(table, keys, writes, batch[half:])
 
-    def read(self, table: Table, statement: str) -> Iterator[Row]:
+    def read(self, table: Relation, statement: str) -> Iterator[Row]:
         try:
             with self._reading():
                 count = FETCH_FIRST
@@ -214,25 +190,22 @@ class PostgresRows(SqlRows):
             return list(map(list, db.texts(statement)))
         return [[text and db.storable(text) for text in row] for row in db.texts(statement)]
 
-    def data(self, table: Table, resource: str, row: Row) -> dict[str, Any]:
+    def data(self, table: Relation, resource: str, row: Row) -> dict[str, Any]:
         codec = self._db.unchecked_codec
         texts = [v.decode(codec, "surrogateescape") if type(v) is bytes else v for v in row] if codec else row
-        return values.parse_row(self._relation_of(resource).parsers, texts)
+        return values.parse_row(self.table_of(resource).parsers, texts)
 
     # -- writing
 
     @contextmanager
     def attempt(self, flow: Flow) -> Iterator[None]:
-        try:
-            with Transaction(self._db) as transaction:
-                transaction.query("SELECT" if self._db.is_joined else "SET CONSTRAINTS ALL DEFERRED")
-                yield
-        except psycopg2.Error as error:
-            if not (error.pgcode or "").startswith((*REFUSALS, "42")):
-                raise Unavailable(explain(error)) from None
-            reason = (error.diag.message_primary or "").partition(': "')[0]  # the rest quotes the row's values
-            curable = error.pgcode in CURABLE
-            raise Refused(Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=curable)) from None
+        with unavailable_on_error():
+            try:
+                with Transaction(self._db) as transaction:
+                    transaction.query("SELECT" if self._db.is_joined else "SET CONSTRAINTS ALL DEFERRED")
+                    yield
+            except psycopg2.Error as error:
+                raise Refused(refusal(error, "42")) from None
 
     def run(self, statements: Iterable[str]) -> None:
         for script in within_size(statements, len, SCRIPT_CHARACTERS):
@@ -240,28 +213,27 @@ class PostgresRows(SqlRows):
 
     # -- SQL
 
-    def literal(self, table: Table, name: str, value: Any) -> str:
+    def literal(self, table: Relation, name: str, value: Any) -> str:
         """A cast to a type with a length would cut a value off, if the column has become shorter."""
         if value is None:
             return "NULL"
-        kind, text = self._relations[table.address].columns[name].type, self._db.text_literal(value)
+        kind, text = table.columns[name].type, self._db.text_literal(value)
         return text if "(" in kind else f"{text}::{kind}"
 
-    def has_value(self, table: Table, name: str, value: Any) -> str:
+    def has_value(self, table: Relation, name: str, value: Any) -> str:
         return self._prints_like(table, name, self._db.text_literal(value))
 
-    def has_default(self, table: Table, name: str) -> str:
+    def has_default(self, table: Relation, name: str) -> str:
         identity, default = self._defaults_of(table)[name]
         return "true" if identity or not CONSTANT.fullmatch(default) else self._prints_like(table, name, default)
 
-    def _prints_like(self, table: Table, name: str, value: str) -> str:
+    def _prints_like(self, table: Relation, name: str, value: str) -> str:
         """Some types, such as json, have no equality."""
-        return f"{quote(name)}::text = ({value})::{self._relations[table.address].columns[name].type}::text"
+        return f"{quote(name)}::text = ({value})::{table.columns[name].type}::text"
 
-    def one_row(self, table: Table, condition: str) -> str:
+    def one_row(self, table: Relation, condition: str) -> str:
         return f"(tableoid, ctid) = (SELECT tableoid, ctid FROM {table.rows} WHERE {condition} LIMIT 1)"
 
 
-def _unreadable(table: Table, error: psycopg2.Error) -> Unreadable:
-    reason = (error.diag.message_primary or "").partition(': "')[0]
-    return Unreadable(f"The hub cannot read all of {table.label}: {reason}.")
+def _unreadable(table: Relation, error: psycopg2.Error) -> Unreadable:
+    return Unreadable(f"The hub cannot read all of {table.label}: {reason_of(error)}.")

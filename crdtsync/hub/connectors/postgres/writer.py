@@ -21,7 +21,7 @@ from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
 from crdtsync.hub.connectors.postgres import values
-from crdtsync.hub.connectors.postgres.database import Database, Transaction
+from crdtsync.hub.connectors.postgres.database import Database, Transaction, refusal
 from crdtsync.hub.connectors.postgres.ids import advance_sequences
 from crdtsync.hub.connectors.postgres.pgoutput import MARK
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
@@ -29,18 +29,15 @@ from crdtsync.hub.connectors.postgres.rowsets import Rows, RowSet, row_sets
 from crdtsync.hub.connectors.postgres.similar_keys import SimilarKeys
 from crdtsync.hub.connectors.postgres.violations import Violations
 from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql.refusals import Refused, Results, misfits, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import compiled
 
-# SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
-REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
-CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: a foreign key, or a value that is taken
 # Find a batch's keys in the index and join them by hash, whatever the statistics say.  With those of a smaller or empty
 # table, the planner reads all of it for each batch, or compares every row with every key.
 BY_INDEX = "SET LOCAL enable_seqscan = off; SET LOCAL enable_nestloop = off; SET LOCAL jit = off"
 LOOKUP_MIN = 8  # writes; fewer are halved
-OK = Result()
 NO_COLUMNS: dict[str, Any] = {}
 
 Stored = dict[int, Sequence[Any]]  # the text of all columns, by the write's index in the batch
@@ -72,41 +69,25 @@ class Writer:
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
         self.writes = writes
-        results = self._misfits() | self.similar_keys.converted(writes)
-        everything = list(range(len(writes)))
-        results |= self._attempt([index for index in everything if index not in results] if results else everything)
-        return [results.get(index, OK) for index in everything] if results else [OK] * len(writes)
+        known = misfits(self.flow, writes, self.table.columns) | self.similar_keys.converted(writes)
+        return results_of(len(writes), self._attempt, known)
 
-    def _misfits(self) -> dict[int, Result]:
-        """The rejections of the writes that have a column which the table lacks."""
-        if set().union(*[write.data for write in self.writes]) <= self.table.columns.keys():
-            return {}
-        reasons = (sql.unknown_column(self.flow, write, self.table.columns) for write in self.writes)
-        return {index: Result("rejected", reason) for index, reason in enumerate(reasons) if reason}
-
-    def _attempt(self, batch: list[int], *, again: bool = True) -> dict[int, Result]:
+    def _attempt(self, batch: list[int]) -> Results:
         try:
             with Transaction(self.db) as transaction:
                 results = self._meeting_other_keys(transaction, batch)
                 rest = [index for index in batch if index not in results] if results else batch
                 return results | (self._history(transaction, rest) if self.history else self._upsert(transaction, rest))
         except psycopg2.Error as error:
-            if not (error.pgcode or "").startswith(REFUSALS):
-                raise
-            if len(batch) == 1 and again and isinstance(error, errors.UniqueViolation):
-                return self._attempt(batch, again=False)  # somebody else may have just inserted the key
-            reason = error.diag.message_primary or ""  # the detail, and what follows a colon, quote the row's values
-            reason = reason.partition(': "')[0] if self.flow.pii else reason
-            curable, at_fault = error.pgcode in CURABLE, self._at_fault(error, batch)
+            result, is_duplicate = (
+                refusal(error, shows_values=not self.flow.pii),
+                isinstance(error, errors.UniqueViolation),
+            )
+            raise Refused(result, is_duplicate=is_duplicate, at_fault=self._at_fault(error, batch)) from None
         except UnicodeError:
-            reason, curable, at_fault = "it has text that is not valid Unicode", False, set()
-        rejection = Result("rejected", f"PostgreSQL refused the row: {reason}.", curable=curable)
-        if len(batch) == 1:
-            return {batch[0]: rejection}
-        if at_fault:
-            others = [index for index in batch if index not in at_fault]
-            return dict.fromkeys(at_fault, rejection) | (self._attempt(others) if others else {})
-        return self._attempt(batch[: len(batch) // 2]) | self._attempt(batch[len(batch) // 2 :])
+            raise Refused(
+                Result("rejected", "PostgreSQL refused the row: it has text that is not valid Unicode.")
+            ) from None
 
     def _at_fault(self, error: psycopg2.Error, batch: list[int]) -> set[int]:
         """The writes that are known to fail with this error.  Triggers may change a row before it is checked."""
@@ -115,14 +96,11 @@ class Writer:
             return set()
         return Violations(self.db, self.table, self.keys, self.writes).of(error, batch)
 
-    def _meeting_other_keys(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+    def _meeting_other_keys(self, transaction: Transaction, batch: list[int]) -> Results:
         """The results of the writes that would find the row of another key."""
         if not self.similar_keys.needs_lookup:
             return {}
-        keys, found = ", ".join(f"t.{quote(name)}" for name in self.keys), []
-        for rows in self._keys_of(batch):
-            select = f"SELECT v.n, {keys} FROM {rows.relation} JOIN {self.table.rows} t ON {self._joined(rows)}"
-            found += transaction.query(select, as_text=True)
+        found = self._look_up(transaction, batch, [f"t.{quote(name)}" for name in self.keys])
         return self.similar_keys.compared(self.writes, found, deletes=not self.history)
 
     def _row_sets(self, batch: list[int], rows: Rows) -> Iterator[RowSet]:
@@ -138,6 +116,14 @@ class Writer:
             return f"{self.same_key} AND t.{quote(self.keys[0])} = ANY ({rows.key_array})"
         return self.same_key
 
+    def _look_up(self, transaction: Transaction, batch: list[int], columns: list[str], locking: str = "") -> list[Any]:
+        """For each row under the key of a write, the text of the write's index and of some columns of `t`."""
+        found = []
+        for rows in self._keys_of(batch):
+            joined = f"{rows.relation} JOIN {self.table.rows} t ON {self._joined(rows)}"
+            found += transaction.query(f"SELECT {', '.join(['v.n', *columns])} FROM {joined} {locking}", as_text=True)
+        return found
+
     def _insertion(self, row: dict[str, str], rest: str) -> str:
         into = f"{self.table.sql} ({quoted(row)}) OVERRIDING SYSTEM VALUE"
         return f"INSERT INTO {into} SELECT {', '.join(row.values())} FROM {rest}"
@@ -150,7 +136,7 @@ class Writer:
                 where = f"USING {rows.relation} WHERE {self.same_key}"
             transaction.add(f"DELETE FROM {self.table.rows} t {where}")
 
-    def _upsert(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+    def _upsert(self, transaction: Transaction, batch: list[int]) -> Results:
         writes = self.writes
         if self.slot:
             self._mark(transaction, batch)
@@ -183,13 +169,7 @@ class Writer:
         """The writes that change every field, as those of new records do, and whose keys the table lacks."""
         writes = self.writes
         whole = [index for index in batch if len(writes[index].changed) == len(writes[index].data)]
-        new = set(whole)
-        for rows in self._keys_of(whole):
-            found = transaction.query(
-                f"SELECT v.n FROM {rows.relation} JOIN {self.table.rows} t ON {self._joined(rows)}"
-            )
-            new.difference_update([index for (index,) in found])
-        return new
+        return set(whole).difference([int(index) for (index,) in self._look_up(transaction, whole, [])])
 
     def _update(self, transaction: Transaction, batch: list[int], stored: Stored) -> set[int]:
         """Update the changed columns, and return the writes that found their row."""
@@ -220,19 +200,17 @@ class Writer:
             else:
                 transaction.add(self._insertion(rows.columns, rows.relation))
 
-    def _results(self, transaction: Transaction, batch: list[int], stored: Stored) -> dict[int, Result]:
+    def _results(self, transaction: Transaction, batch: list[int], stored: Stored) -> Results:
         """The rows are locked, so the log's position is after every earlier change to them and before this commit."""
-        for rows in self._keys_of([index for index in batch if index not in stored]):
-            joined = f"{rows.relation} JOIN {self.table.rows} t ON {self._joined(rows)}"
-            select = f"SELECT v.n, {self.all_columns} FROM {joined} FOR SHARE OF t"
-            stored |= _by_index(transaction.query(select, as_text=True))
+        unread = [index for index in batch if index not in stored]
+        stored |= _by_index(self._look_up(transaction, unread, [self.all_columns], "FOR SHARE OF t"))
         ((lsn,),) = transaction.query("SELECT pg_current_wal_insert_lsn() - '0/0'")
         events = self.source.read(stored.values(), version_at(int(lsn), self.offset), own=True)
         if compiled.AVAILABLE:
             return compiled.native.ok_results(stored, events, Result)
         return {index: Result("ok", "", event) for index, event in zip(stored, events, strict=True)}
 
-    def _history(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+    def _history(self, transaction: Transaction, batch: list[int]) -> Results:
         table, writes, options = self.table, self.writes, self.flow.options
         start, end, current, version = options.history_columns
         t_start, t_end, t_current, t_version = (f"t.{quote(name)}" for name in options.history_columns)
@@ -266,7 +244,7 @@ class Writer:
                     transaction.add(self._insertion(row | opening, f"{relation} WHERE {is_new} AND {is_closed}"))
         return late
 
-    def _overtaken(self, transaction: Transaction, batch: list[int]) -> dict[int, Result]:
+    def _overtaken(self, transaction: Transaction, batch: list[int]) -> Results:
         """The rejections of replayed changes that come too late.  Like any old write, they change nothing."""
         writes, version, found = self.writes, self.flow.options.version_column, []
         replayed = [

@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
 
-from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Address, ForeignKey, Row, SqlRows, Table, Unreadable
+from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, ForeignKey, Row, SqlRows, Unreadable
+from crdtsync.hub.connectors.sql.tables import Address, Table
 from crdtsync.hub.store import codec
 
 PAGE_ROWS, PAGE_BYTES = 500, 256 << 10
@@ -70,14 +71,14 @@ class Reached:
     rows: list[Row] = field(default_factory=list)
 
 
-def acting_keys(db: SqlRows, table: Table) -> list[ForeignKey]:
+def acting_keys(db: SqlRows[Any], table: Table) -> list[ForeignKey]:
     return [key for key in db.foreign_keys_to(table) if key.on_delete != "none"]
 
 
 class Cascade:
     """Of some deletions in one table.  Close it."""
 
-    def __init__(self, db: SqlRows, table: Table, doomed: Iterable[tuple[int, Row]], *, reads_all: bool) -> None:
+    def __init__(self, db: SqlRows[Any], table: Table, doomed: Iterable[tuple[int, Row]], *, reads_all: bool) -> None:
         """`doomed` are whole rows, each with the number of its deletion.  Only with `reads_all` are there `pages`."""
         self._db, self._reads_all = db, reads_all
         self._resources: Mapping[Address, str] = db.resources() if reads_all else {}
@@ -90,7 +91,7 @@ class Cascade:
             node.place = place
         self._file = sqlite3.connect("", isolation_level=None)
         self._file.executescript(SCHEMA)
-        places = [table.columns.index(name) for name in root.columns]
+        places = table.places(root.columns)
         self._add(root, None, ((owner, "{}", [row[place] for place in places]) for owner, row in doomed))
         while self._expand_next():
             pass
@@ -201,9 +202,11 @@ class Cascade:
         """A query for the parent's values and the child's.  The server compares them, since a collation may matter."""
         db, numbered = self._db, list(enumerate(key.referenced))
         named = ", ".join(
-            f"{db.quote(n)} AS crdtsync_r{i}, {db.selection(table, n)} AS crdtsync_v{i}" for i, n in numbered
+            f"{table.quote(n)} AS crdtsync_r{i}, {db.selection(table, n)} AS crdtsync_v{i}" for i, n in numbered
         )
         parents = f"SELECT {named} FROM {key.parent_rows} WHERE {db.any_of(table, key.referenced, keys)}"
-        refers = " AND ".join(f"p.crdtsync_r{number} = c.{db.quote(name)}" for number, name in enumerate(key.columns))
+        refers = " AND ".join(
+            f"p.crdtsync_r{number} = c.{table.quote(name)}" for number, name in enumerate(key.columns)
+        )
         values = ", ".join([*(f"p.crdtsync_v{i}" for i, _ in numbered), db.selections(child.table, child.columns)])
         return f"SELECT {values} FROM ({parents}) p JOIN {child.table.rows} c ON {refers}"

@@ -11,8 +11,9 @@ from crdtsync.hub.connector import Connector, Problem, Result, Unavailable, Writ
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import table_modes
 from crdtsync.hub.connectors.sql.cascade import Cascade, Reached, acting_keys
-from crdtsync.hub.connectors.sql.dialect import Row, SqlRows, Table, Unreadable
+from crdtsync.hub.connectors.sql.dialect import Row, SqlRows, Unreadable
 from crdtsync.hub.connectors.sql.put_back import Content, PutBack
+from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.kit.waiting import looks
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow
@@ -27,7 +28,7 @@ class SqlConnector(Connector):
     serves_partitions = True
     scans_cheaply = True
 
-    def whole_rows(self) -> SqlRows:
+    def whole_rows(self) -> SqlRows[Any]:
         raise NotImplementedError
 
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:
@@ -70,7 +71,7 @@ class SqlConnector(Connector):
         return any(other.inbound and other.resource == flow.resource for other in self.flows)
 
     @contextmanager
-    def _reading(self, flow: Flow) -> Iterator[tuple[SqlRows, Table]]:
+    def _reading(self, flow: Flow) -> Iterator[tuple[SqlRows[Any], Table]]:
         """A role that may only write has to go on writing, so for its flows the methods are not implemented."""
         if getattr(flow.options, "mode", "") == "history":
             raise NotImplementedError("A history table loses no rows.")
@@ -119,16 +120,15 @@ class SqlServer(SqlConnector):
 
 def _own_content(table: Table, keys: list[str], rows: list[Row]) -> list[Any]:
     """Without a unique index, several rows can have the record's key."""
-    if len(rows) == 1:
-        return list(Content(list(table.address), "replace", table.columns, rows, keys, True))
-    return list(Content(list(table.address), "replace", table.columns, rows, table.key or keys, bool(table.key)))
+    key, is_unique = (keys, True) if len(rows) == 1 else (table.key or keys, bool(table.key))
+    return list(Content(list(table.address), "replace", list(table.columns), rows, key, is_unique))
 
 
 def _cascaded_content(page: Reached) -> list[Any]:
-    table, columns, rows = page.table, page.table.columns, page.rows
+    table, columns, rows = page.table, list(page.table.columns), page.rows
     if page.cleared and table.key:  # the rest of such a row stays where it is
         columns = [name for name in columns if name in table.key or name in page.cleared]
-        places = [table.columns.index(name) for name in columns]
+        places = table.places(columns)
         rows = [[row[place] for place in places] for row in rows]
     content = Content(list(table.address), "insert", columns, rows, table.key or page.referring, bool(table.key))
     return list(content._replace(mode="fill", names=page.cleared) if page.cleared else content)

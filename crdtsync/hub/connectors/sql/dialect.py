@@ -6,14 +6,13 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
-from typing import Any, Literal, NamedTuple
+from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
-from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.connectors import sql
+from crdtsync.hub.connector import Write
+from crdtsync.hub.connectors.sql.tables import Address, Table
 from crdtsync.hub.spec import Flow
 
-Address = tuple[str, str]  # of a table: its schema, which may be empty, and its name
+T = TypeVar("T", bound=Table)
 Row = list[Any]  # values in a form of the dialect's choice, which the hub can store and which loses nothing
 Action = Literal["delete", "change", "none"]
 
@@ -27,26 +26,6 @@ class Unreadable(Exception):
     """The role may not read a table or one of its columns, or the table is gone."""
 
 
-class Refused(Exception):
-    """The database has refused a row, which has failed the other rows of its batch too."""
-
-    def __init__(self, result: Result) -> None:
-        super().__init__(result.reason)
-        self.result = result
-
-
-@dataclass
-class Table:
-    address: Address
-    label: str  # its name for a person
-    sql: str  # its name in an INSERT
-    rows: str  # and in other statements
-    columns: list[str]
-    key: list[str]  # columns that tell all rows apart; empty if there are none
-    computed: Collection[str]  # the columns that cannot be written
-    nullable: Collection[str]
-
-
 class ForeignKey(NamedTuple):
     child: Address
     label: str  # of the child
@@ -57,7 +36,7 @@ class ForeignKey(NamedTuple):
     hides_rows: bool = False  # the role may see only some of the child's rows
 
 
-class SqlRows(ABC):
+class SqlRows(ABC, Generic[T]):
     """One database, for one call of the connector.  So it may keep what it has learnt of the tables."""
 
     insert_option = ""  # stands before VALUES
@@ -69,11 +48,11 @@ class SqlRows(ABC):
     # -- tables
 
     @abstractmethod
-    def table_of(self, resource: str) -> Table:
+    def table_of(self, resource: str) -> T:
         """Raises Unavailable if there is none."""
 
     @abstractmethod
-    def table(self, address: Address) -> Table:
+    def table(self, address: Address) -> T:
         """Raises Unreadable."""
 
     @abstractmethod
@@ -81,25 +60,25 @@ class SqlRows(ABC):
         """The tables of the system's flows."""
 
     @abstractmethod
-    def foreign_keys_to(self, table: Table) -> list[ForeignKey]:
+    def foreign_keys_to(self, table: T) -> list[ForeignKey]:
         """Those that refer to it now."""
 
-    def fixed_columns(self, table: Table) -> Collection[str]:
+    def fixed_columns(self, table: T) -> Collection[str]:
         """Those that an INSERT can set, but not an UPDATE."""
         return ()
 
     # -- reading.  An error must leave an open transaction usable
 
     @abstractmethod
-    def find(self, flow: Flow, table: Table, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
+    def find(self, flow: Flow, table: T, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
         """The rows under the writes' keys, each with the index of its write.  Raises Unreadable."""
 
     @abstractmethod
-    def read(self, table: Table, statement: str) -> Iterator[Row]:
+    def read(self, table: T, statement: str) -> Iterator[Row]:
         """The rows of a query of a table, as they arrive.  Take all before the next call.  Raises Unreadable."""
 
     @abstractmethod
-    def data(self, table: Table, resource: str, row: Row) -> dict[str, Any]:
+    def data(self, table: T, resource: str, row: Row) -> dict[str, Any]:
         """A row with all columns, as the event of a scan has it."""
 
     # -- writing
@@ -114,36 +93,33 @@ class SqlRows(ABC):
 
     # -- SQL
 
-    def quote(self, name: str) -> str:
-        return sql.quote(name)
-
-    def selection(self, table: Table, name: str) -> str:
+    def selection(self, table: T, name: str) -> str:
         """For `read` to return a column's value."""
-        return self.quote(name)
+        return table.quote(name)
 
     @abstractmethod
-    def literal(self, table: Table, name: str, value: Any) -> str:
+    def literal(self, table: T, name: str, value: Any) -> str:
         """For a value that `read` has returned."""
 
     @abstractmethod
-    def has_value(self, table: Table, name: str, value: Any) -> str:
+    def has_value(self, table: T, name: str, value: Any) -> str:
         """The condition that a column of any type has exactly this value, which is not NULL."""
 
     @abstractmethod
-    def has_default(self, table: Table, name: str) -> str:
+    def has_default(self, table: T, name: str) -> str:
         """The condition that a column has its default.  Any value may be one that is computed for each row."""
 
     @abstractmethod
-    def one_row(self, table: Table, condition: str) -> str:
+    def one_row(self, table: T, condition: str) -> str:
         """What follows WHERE in an UPDATE of just one of the rows that meet a condition."""
 
-    def selections(self, table: Table, names: Iterable[str]) -> str:
+    def selections(self, table: T, names: Iterable[str]) -> str:
         return ", ".join(self.selection(table, name) for name in names)
 
-    def any_of(self, table: Table, names: Sequence[str], keys: Sequence[Row]) -> str:
+    def any_of(self, table: T, names: Sequence[str], keys: Sequence[Row]) -> str:
         """The condition for the rows that have one of up to `KEYS_AT_ONCE` keys in these columns."""
         if len(names) == 1:
-            return f"{self.quote(names[0])} IN ({', '.join(self.literal(table, names[0], key[0]) for key in keys)})"
+            return f"{table.quote(names[0])} IN ({', '.join(self.literal(table, names[0], key[0]) for key in keys)})"
         pairs = (zip(names, key, strict=True) for key in keys)
-        equal = (" AND ".join(f"{self.quote(n)} = {self.literal(table, n, v)}" for n, v in key) for key in pairs)
+        equal = (" AND ".join(f"{table.quote(n)} = {self.literal(table, n, v)}" for n, v in key) for key in pairs)
         return f"({' OR '.join(equal)})"

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
 from crdtsync.hub.connector import Result
 from crdtsync.hub.connectors.sql.cascade import Cascade
-from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Address, Refused, Row, SqlRows, Table, Unreadable
+from crdtsync.hub.connectors.sql.dialect import KEYS_AT_ONCE, Row, SqlRows, Unreadable
+from crdtsync.hub.connectors.sql.refusals import Refused, Results, narrow_down
+from crdtsync.hub.connectors.sql.tables import Address, Table
 from crdtsync.hub.kit.batching import chunks, within_size
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import codec
@@ -22,7 +24,6 @@ from crdtsync.hub.store import codec
 INSERT_CHARACTERS = 200_000  # of the rows in one statement
 
 Values = dict[str, Any]  # by column
-Results = dict[int, Result]  # by the content's index
 
 
 class Content(NamedTuple):
@@ -51,7 +52,7 @@ class _Present(NamedTuple):
 
 
 class PutBack:
-    def __init__(self, db: SqlRows, flow: Flow, contents: Sequence[Any]) -> None:
+    def __init__(self, db: SqlRows[Any], flow: Flow, contents: Sequence[Any]) -> None:
         self._db, self._flow, self._contents = db, flow, [Content(*content) for content in contents]
         self._postponed: Mapping[Address, Collection[str]] = {}  # the columns that are inserted as NULL at first
         self._last: list[str] = []  # the statements that set them
@@ -60,26 +61,13 @@ class PutBack:
         results: Results = {}
         waiting = list(range(len(self._contents)))
         while waiting:
-            results |= self._attempt(waiting)
+            results |= narrow_down(waiting, self._apply)
             tried, waiting = waiting, [index for index in waiting if results[index].curable]
             if len(waiting) == len(tried):
-                results |= self._attempt_as_cycle(waiting)
+                with suppress(Refused):
+                    results |= self._apply(waiting, as_cycle=True)
                 break
         return [results[index] for index in range(len(self._contents))]
-
-    def _attempt(self, batch: list[int]) -> Results:
-        try:
-            return self._apply(batch)
-        except Refused as error:
-            if len(batch) == 1:
-                return {batch[0]: error.result}
-        return self._attempt(batch[: len(batch) // 2]) | self._attempt(batch[len(batch) // 2 :])
-
-    def _attempt_as_cycle(self, batch: list[int]) -> Results:
-        try:
-            return self._apply(batch, as_cycle=True)
-        except Refused:
-            return {}
 
     def _optional_references(self, batch: list[int]) -> dict[Address, set[str]]:
         """By table, the columns that may be NULL and that refer to one of the contents' tables."""
@@ -87,12 +75,13 @@ class PutBack:
         columns: dict[Address, set[str]] = {address: set() for address in tables}
         for key in (key for table in tables.values() for key in self._db.foreign_keys_to(table)):
             if key.child in tables:
-                columns[key.child].update(name for name in key.columns if name in tables[key.child].nullable)
+                columns[key.child].update(name for name in key.columns if tables[key.child].columns[name].nullable)
         return columns
 
     def _table(self, content: Content) -> Table:
         schema, name = content.address
-        return self._db.table((schema, name))
+        table: Table = self._db.table((schema, name))
+        return table
 
     def _apply(self, batch: list[int], *, as_cycle: bool = False) -> Results:
         """Raises Refused."""
@@ -115,7 +104,7 @@ class PutBack:
         if missing := set(shape.key) - set(table.columns):
             raise Refused(Result("rejected", f"The table {table.label} no longer has the column {min(missing)!r}."))
         columns = [name for name in shape.columns if name in table.columns]
-        columns = [name for name in columns if name not in table.computed or name in shape.key]
+        columns = [name for name in columns if not table.columns[name].generated or name in shape.key]
         rows = [
             (index, {name: whole[name] for name in columns})
             for index in batch
@@ -164,13 +153,13 @@ class PutBack:
     # -- statements
 
     def _is_blank(self, table: Table, name: str) -> str:
-        return f"({self._db.quote(name)} IS NULL OR {self._db.has_default(table, name)})"
+        return f"({table.quote(name)} IS NULL OR {self._db.has_default(table, name)})"
 
     def _with_key(self, table: Table, key: Sequence[str], row: Values) -> str:
         return self._db.any_of(table, key, [[row[name] for name in key]])
 
     def _update(self, table: Table, row: Values, names: Sequence[str], where: str) -> str:
-        assignments = (f"{self._db.quote(name)} = {self._db.literal(table, name, row[name])}" for name in names)
+        assignments = (f"{table.quote(name)} = {self._db.literal(table, name, row[name])}" for name in names)
         return f"UPDATE {table.rows} SET {', '.join(assignments)} WHERE {where}"
 
     def _changes(self, table: Table, key: Sequence[str], row: Values, names: list[str]) -> list[str]:
@@ -191,14 +180,14 @@ class PutBack:
         db = self._db
         conditions = [self._is_blank(table, name) for name in names]
         others = {name: value for name, value in row.items() if name not in names}
-        conditions += [f"{db.quote(name)} IS NULL" for name, value in others.items() if value is None]
+        conditions += [f"{table.quote(name)} IS NULL" for name, value in others.items() if value is None]
         conditions += [db.has_value(table, name, value) for name, value in others.items() if value is not None]
         return self._update(table, row, names, db.one_row(table, " AND ".join(conditions)))
 
     def _insertions(self, table: Table, rows: list[Values]) -> list[str]:
         db, postponed = self._db, self._postponed.get(table.address, ()) if table.key else ()
-        names = [name for name in rows[0] if name not in table.computed] if rows else []
-        start = f"INSERT INTO {table.sql} ({', '.join(map(db.quote, names))}) {db.insert_option} VALUES "
+        names = [name for name in rows[0] if not table.columns[name].generated] if rows else []
+        start = f"INSERT INTO {table.sql} ({table.quoted(names)}) {db.insert_option} VALUES "
         tuples = []
         for row in rows:
             if later := [name for name in names if name in postponed and row[name] is not None]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 
 from crdtsync.hub.connector import Problem
@@ -31,14 +31,9 @@ class Options(Table, kw_only=True):
     version_column: Annotated[str, about("History: the record's version. The hub maintains it.")] = "version"
 
     @property
-    def history_columns(self) -> dict[str, str]:
-        """The columns that the hub maintains in a history table, with their definitions."""
-        return {
-            self.valid_from_column: "timestamptz",
-            self.valid_to_column: "timestamptz",
-            self.current_column: "boolean",
-            self.version_column: "bigint",
-        }
+    def history_columns(self) -> list[str]:
+        """The columns that the hub maintains in a history table."""
+        return [self.valid_from_column, self.valid_to_column, self.current_column, self.version_column]
 
 
 def validate(flows: Sequence[Flow]) -> Iterator[Problem]:
@@ -52,38 +47,5 @@ def validate(flows: Sequence[Flow]) -> Iterator[Problem]:
         if same and same[0].options != flow.options:
             yield Problem(f"All flows that read {flow.resource} need the same `mode` and options.", flow, "mode")
         written = sql.columns_in([*flow.key_paths, *flow.map.values()]) if mode == "history" else []
-        for name in flow.options.history_columns.keys() & written:
+        for name in set(flow.options.history_columns).intersection(written):
             yield Problem(f"The hub maintains the column {name!r} of a history table. Map to another.", flow, "map")
-
-
-def primary_key(flow: Flow) -> list[str]:
-    """The columns that suit a new table for the flow."""
-    options, keys = flow.options, sql.key_columns(flow)
-    return {"outbox": [options.id_column], "history": [*keys, options.valid_from_column]}.get(options.mode, keys)
-
-
-def column_problems(
-    flow: Flow, table: str, columns: Collection[str], own: Mapping[str, str], add_column: Callable[[str, str], str]
-) -> Iterator[Problem]:
-    """`own` has the columns that the flow's mode needs, with their types.  `add_column` gives SQL for such a pair."""
-    missing = {name: (key, "text") for key, name in sql.missing_columns(flow, columns)}
-    missing |= {name: ("mode", kind) for name, kind in own.items() if name not in columns}
-    for name, (key, kind) in missing.items():
-        fix = add_column(name, kind)
-        yield Problem(f"The table {table} has no column {name!r}. Correct `{key}`, or run: {fix}", flow, key)
-    others = [name for name in columns if name not in own or name in flow.fields]
-    yield from sql.field_problems(flow, others, lambda name: add_column(name, "text"))
-
-
-def unfilled_columns(flow: Flow, table: str, required: Iterable[str]) -> Iterator[Problem]:
-    """Of the columns that every new row needs, those that a flow with a map does not write."""
-    if not (flow.outbound and flow.creates and flow.map) or sql.transforms_out(flow):
-        return
-    paths = [path for field, path in flow.map.items() if field not in flow.read_only]
-    written = sql.columns_in([*flow.key_paths, *paths])
-    for name in (name for name in required if name not in written):
-        message = (
-            f"The flow cannot create rows in {table}, because it does not write the column {name!r}, which is "
-            "NOT NULL and has no default. Add it to `map`, give it a default, or set creates = false."
-        )
-        yield Problem(message, flow, "map", warning=True)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql.table_modes import Options
+from crdtsync.hub.connectors.sql.tables import Table
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 
@@ -14,16 +15,22 @@ from crdtsync.hub.spec import Flow
 class TableSource:
     """How the flows of one resource read its table."""
 
-    def __init__(self, resource: str, flows: Sequence[Flow]) -> None:
-        self.resource = resource
+    def __init__(self, resource: str, table: Table, flows: Sequence[Flow]) -> None:
+        self.resource, self.table = resource, table
         self.readers = readers = [flow for flow in flows if flow.inbound and flow.resource == resource]
         self.keys = list(dict.fromkeys(name for flow in readers for name in sql.key_columns(flow)))
         self.outbox: Options | None = next((f.options for f in readers if f.options.mode == "outbox"), None)
         self.leaves_rows_out = any(flow.where or flow.transform for flow in readers)
+        self.is_unique = table.index_within(self.keys) is not None
+        self.shares_keys = self.leaves_rows_out and not self.is_unique
+        self.plain = not (self.outbox or self.shares_keys)  # its events need no `complete`
         self.restores = 0  # of the server.  After one, an outbox may hand out the same ids again
 
-    def read_outbox_row(self, event: Event, outbox: Options) -> None:
+    def complete(self, event: Event) -> Event:
         """Add what the row says about the event."""
+        event.shares_key = self.shares_keys
+        if (outbox := self.outbox) is None:
+            return event
         data = event.data
         name = data.get(outbox.id_column)
         event.id = "" if name is None else f"{self.resource}:{name}"
@@ -32,6 +39,7 @@ class TableSource:
             event.id += f"@{self.restores}"
         event.type = str(data.get(outbox.type_column) or "")
         event.deleted = event.type in outbox.delete_types
+        return event
 
 
 def columns_with_json_null(

@@ -23,15 +23,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.connector import Page, Problem, Range, Result, TransactionRefused, Unavailable, Write
+from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.sql.connector import SqlConnector
-from crdtsync.hub.connectors.sql.dialect import Refused
 from crdtsync.hub.connectors.sql.fences import Fence
+from crdtsync.hub.connectors.sql.refusals import Refused, Results, results_of
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import checks
 from crdtsync.hub.connectors.sqlite.catalogue import SQLiteCatalogue
@@ -45,7 +46,7 @@ from crdtsync.hub.connectors.sqlite.scanning import Scanner
 from crdtsync.hub.connectors.sqlite.settings import Settings
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
-from crdtsync.hub.connectors.sqlite.writer import Writer, commit
+from crdtsync.hub.connectors.sqlite.writer import Writer, attempt
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow, System
 
@@ -120,35 +121,25 @@ class SQLite(SqlConnector):
             return Scanner(changes, flow).read_range(after, until, known)
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
-        joined = self._database.joined
-        try:
-            with self._versioned(flow, self._database.writing) as changes:
-                kind = Renamer if writes and writes[0].previous is not None else Writer
-                writer = kind(changes, flow, RowOwners(self, flow))
-                results = writer.write(writes)
-                self._stamp = self._stamp if self._is_read(flow) else self._stamps.stamp(changes.db)
-                if joined is None:
-                    commit(changes.db)
-        except Refused as error:
-            if joined is not None and not joined.connection.in_transaction:
-                raise TransactionRefused(error.result.reason, curable=error.result.curable) from None
-            if len(writes) == 1:
-                return [error.result]
-            half = len(writes) // 2
-            return self.write(flow, writes[:half]) + self.write(flow, writes[half:])
-        if joined is None and not self._is_read(flow):
+        return results_of(len(writes), partial(self._attempt, flow, writes), {})
+
+    def _attempt(self, flow: Flow, writes: Sequence[Write], batch: list[int]) -> Results:
+        with self._versioned(flow, partial(attempt, self._database)) as changes:
+            kind = Renamer if writes[0].previous is not None else Writer
+            results = kind(changes, flow, RowOwners(self, flow)).write([writes[index] for index in batch])
+            self._stamp = self._stamp if self._is_read(flow) else self._stamps.stamp(changes.db)
+        if self._database.joined is None and not self._is_read(flow):
             self._stamps.confirm(self._stamp)
-        return results
+        return dict(zip(batch, results, strict=True))
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
         before = self._stamp
         try:
-            with self._database.writing() as self._database.joined:
+            with attempt(self._database) as self._database.joined:
                 yield
-                commit(self._database.joined)
         except Refused as error:
-            raise TransactionRefused(error.result.reason, curable=error.result.curable) from None
+            raise error.of_transaction() from None
         finally:
             self._database.joined = None
         if self._stamp != before:

@@ -6,14 +6,14 @@ import re
 import sqlite3
 from collections.abc import Sequence
 from contextlib import closing
-from itertools import groupby
+from dataclasses import replace
 
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.connectors.sqlite import fitting
-from crdtsync.hub.connectors.sqlite.database import Database, Row, Transaction
-from crdtsync.hub.connectors.sqlite.layout import layout_of
-from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, ForeignKey, TableDefinition
+from crdtsync.hub.connectors.sqlite.database import Database, Transaction
+from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, address_of, foreign_keys_of, layout_of
+from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, TableDefinition
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
 # The first pattern that occurs in a declared type gives its kind.
@@ -95,7 +95,7 @@ class SQLiteCatalogue:
     def add_column(self, table: str, column: Column) -> None:
         with self._database.writing() as db:
             found = _table(db, table)
-            if found is None or _spelled(found.columns, column.name) is not None:
+            if found is None or address_of(column.name) in [address_of(each.name) for each in found.columns]:
                 return
             statement = self._dialect.add_column(found, column)
             db.execute(statement)
@@ -127,55 +127,44 @@ class SQLiteCatalogue:
             raise Unavailable(f"SQLite cannot create {path}: {error}. Create its folder, or correct `path`.") from None
 
 
-def _entry(db: Transaction, name: str) -> Row | None:
-    """(name as it was declared, type, first page, SQL)."""
-    query = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view') AND name = ?"
-    return next(iter(db.rows(f"{query} COLLATE NOCASE", name)), None)
-
-
 def _edit_definition(db: Transaction, table: str, old: str, new: str) -> None:
     """SQLite has no statement that changes a default or NOT NULL.  Its manual describes this way instead."""
-    if (entry := _entry(db, table)) is not None and entry[3].count(old) == 1:
+    if (entry := db.entry(table)) is not None and entry.definition.count(old) == 1:
         version = db.one("PRAGMA schema_version")
         db.execute("PRAGMA writable_schema = ON")
         update = "UPDATE sqlite_master SET sql = ? WHERE type = 'table' AND name = ?"
-        db.execute(update, (entry[3].replace(old, new), entry[0]))
+        db.execute(update, (entry.definition.replace(old, new), entry.name))
         db.execute(f"PRAGMA schema_version = {version + 1}")
         db.execute("PRAGMA writable_schema = RESET")
         layout_of(db, table)  # raises before the commit if SQLite cannot read the result
 
 
 def _table(db: Transaction, resource: str) -> TableDefinition | None:
-    if (entry := _entry(db, resource)) is None:
+    if (entry := db.entry(resource)) is None:
         return None
-    name, kind, first_page, definition = entry
-    if not first_page:
-        return TableDefinition(name, (), unsupported=f"it is a {'view' if kind == 'view' else 'virtual table'}")
-    primary = _primary_key(db, name)
-    is_row_id = len(primary) == 1 and not db.rows("SELECT 1 FROM pragma_index_list(?) WHERE origin = 'pk'", name)
-    rows = db.rows('SELECT name, type, "notnull" OR pk, dflt_value, hidden FROM pragma_table_xinfo(?)', name)
-    columns = tuple(_column(row, generated=is_row_id and row[0] == primary[0]) for row in rows)
-    unique = dict.fromkeys(tuple(index) for index in layout_of(db, name).unique if tuple(index) != primary)
-    foreign_keys = _foreign_keys(db, name, deferred=bool(DEFERRED.search(definition)))
-    return TableDefinition(name, columns, primary, tuple(unique), foreign_keys, _why_internal(db, name))
+    if entry.kind != "table":
+        return TableDefinition(entry.name, (), unsupported=f"it is a {entry.kind}")
+    layout = layout_of(db, entry.name)
+    primary, columns = tuple(layout.primary_key), tuple(_column(layout, name) for name in layout.columns)
+    unique = dict.fromkeys(key for index in layout.indexes if (key := tuple(index.columns)) != primary)
+    # SQLite does not say which foreign keys are deferred, so all are if the table's SQL defers one.
+    is_deferred = bool(DEFERRED.search(entry.definition))
+    foreign_keys = tuple(replace(key, deferrable=is_deferred) for key in foreign_keys_of(db, entry.name))
+    return TableDefinition(entry.name, columns, primary, tuple(unique), foreign_keys, _why_internal(db, entry.name))
 
 
 def _why_internal(db: Transaction, name: str) -> str:
-    owner = _entry(db, name.rpartition("_")[0])
-    is_shadow = owner is not None and owner[1] == "table" and not owner[2]
+    owner = db.entry(name.rpartition("_")[0])
+    is_shadow = owner is not None and owner.kind == "virtual table"
     if is_shadow and re.search(r"_(data|idx|content|docsize|config|segments|segdir|stat|node|parent|rowid)$", name):
         return "it holds the data of a virtual table"
     return ""
 
 
-def _primary_key(db: Transaction, table: str) -> tuple[str, ...]:
-    return tuple(name for (name,) in db.rows("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", table))
-
-
-def _column(row: Row, *, generated: bool) -> Column:
+def _column(layout: Layout, name: str) -> Column:
     """The length of a text is left out, since SQLite does not enforce it."""
-    name, declared, not_null, default, hidden = row
-    upper = declared.upper()
+    column = layout.columns[name]
+    declared, upper = column.declared, column.declared.upper()
     kind: ColumnKind = next((kind for pattern, kind in KINDS if re.search(pattern, upper)), "other")
     size, scale = (8 if kind in ("integer", "float") else None), (6 if kind in ("time", "datetime") else None)
     if kind == "decimal" and (digits := re.search(r"\(\s*(\d+)\s*,\s*(\d+)\s*\)", upper)):
@@ -187,31 +176,9 @@ def _column(row: Row, *, generated: bool) -> Column:
         size,
         scale,
         has_zone=kind == "datetime" and upper.endswith(("TZ", "WITH TIME ZONE")),
-        nullable=not not_null,
-        generated=generated,
-        computed=bool(hidden),
-        default=ddl.portable_default(kind, default),
+        nullable=column.nullable,
+        generated=any(index.sql == ROW_ID and index.columns == [name] for index in layout.indexes),
+        computed=column.generated,
+        default=ddl.portable_default(kind, column.default),
         dialect=SQLiteDialect.name if re.fullmatch(r"[\w ]*(\([\d, ]+\))?", declared) else "",
     )
-
-
-def _spelled(columns: Sequence[Column], name: str) -> str | None:
-    """SQLite ignores the case of ASCII letters in a name."""
-    return next((column.name for column in columns if column.name.encode().lower() == name.encode().lower()), None)
-
-
-def _foreign_keys(db: Transaction, table: str, *, deferred: bool) -> tuple[ForeignKey, ...]:
-    """SQLite does not say which are deferred, so all are if the table's SQL defers one."""
-    query = 'SELECT id, "table", "from", "to", on_delete, on_update FROM pragma_foreign_key_list(?)'
-    found = []
-    for _, group in groupby(db.rows(f"{query} ORDER BY id DESC, seq", table), lambda row: row[0]):
-        rows = list(group)
-        _, parent, _, to, on_delete, on_update = rows[0]
-        if (entry := _entry(db, parent)) is None or not entry[2]:
-            continue
-        query_spelling = "SELECT name FROM pragma_table_xinfo(?) WHERE name = ? COLLATE NOCASE"
-        referenced = tuple(db.one(query_spelling, parent, row[3]) for row in rows) if to else _primary_key(db, parent)
-        if len(referenced) == len(rows) and all(referenced):
-            columns = tuple(row[2] for row in rows)
-            found.append(ForeignKey(columns, entry[0], referenced, on_delete, on_update, deferred))
-    return tuple(found)

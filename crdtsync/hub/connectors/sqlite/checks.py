@@ -8,7 +8,7 @@ from pathlib import Path
 
 from crdtsync.hub.connector import Problem
 from crdtsync.hub.connectors import sql
-from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql import checks, quote, quoted
 from crdtsync.hub.connectors.sqlite.database import Transaction
 from crdtsync.hub.connectors.sqlite.layout import NoTable, layout_of
 from crdtsync.hub.spec import Flow
@@ -38,13 +38,7 @@ def _flow_problems(db: Transaction, flow: Flow) -> Iterator[Problem]:
     except NoTable as error:
         yield Problem(str(error), flow, "resource")
         return
-    for key, name in sql.missing_columns(flow, layout.columns):
-        fix = f"ALTER TABLE {quote(table)} ADD COLUMN {quote(name)};"
-        yield Problem(f"The table {table} has no column {name!r}. Correct `{key}`, or run: {fix}", flow, key)
-    yield from sql.field_problems(
-        flow, layout.columns, lambda name: f"ALTER TABLE {quote(table)} ADD COLUMN {quote(name)};"
-    )
-    if set(keys) <= set(layout.columns) and layout.index_within(keys) is None:
+    yield from checks.column_problems(flow, layout, "", {})
+    if set(keys) <= layout.columns.keys():
         fix = f"CREATE UNIQUE INDEX {quote('_'.join([table, *keys]))} ON {quote(table)} ({quoted(keys)});"
-        message = f"The key of {table} is not unique, so several rows can be one record. Run: {fix}"
-        yield Problem(message, flow, "key", warning=not flow.outbound)
+        yield from checks.key_problems(flow, layout, fix)

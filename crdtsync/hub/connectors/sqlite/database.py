@@ -10,9 +10,10 @@ import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.sql import quote
 from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.fence import enter
@@ -25,6 +26,14 @@ Row = tuple[Any, ...]
 
 class Busy(Unavailable):
     """Another connection held its lock for longer than the hub would wait."""
+
+
+class Entry(NamedTuple):
+    """In the catalogue."""
+
+    name: str  # as it was declared
+    kind: str  # "table", "virtual table" or "view"
+    definition: str
 
 
 class Transaction:
@@ -71,6 +80,15 @@ class Transaction:
         finally:
             if self.connection.in_transaction:
                 self.execute("RELEASE crdtsync")
+
+    def entry(self, name: str) -> Entry | None:
+        query = "SELECT name, type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view') AND name = ?"
+        for declared, kind, first_page, definition in self.rows(f"{query} COLLATE NOCASE", name):
+            return Entry(declared, kind if first_page or kind == "view" else "virtual table", definition)
+        return None
+
+    def has_rows(self, table: str) -> bool:
+        return self.has(table) and bool(self.rows(f"SELECT 1 FROM {quote(table)} LIMIT 1"))
 
     def has(self, name: str) -> bool:
         """Whether there is such a table or view."""

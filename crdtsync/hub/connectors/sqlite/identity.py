@@ -5,9 +5,8 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Sequence
-from functools import partial
 
-from crdtsync.hub.connectors.sql import hub_marks, quote
+from crdtsync.hub.connectors.sql import hub_marks
 from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.kit.identities import Identity, Mark
@@ -38,7 +37,7 @@ class FileIdentity:
         else:
             with database.reading() as db:
                 marks, status = _marks(db), database.path.stat()
-                is_empty = hub_marks.is_empty(self._system, self._flows, marks, partial(_has_rows, db))
+                is_empty = hub_marks.is_empty(self._system, self._flows, marks, db.has_rows)
             found = Identity({}, database.file_name, marks, is_empty, instance=f"{status.st_dev}:{status.st_ino}")
         self._seen, database.on_begin = self._counters(found.marks), self._require_same
         return found
@@ -69,7 +68,3 @@ def _marks(db: Transaction) -> list[Mark]:
         if not str(error).startswith("no such table"):
             raise
         return []
-
-
-def _has_rows(db: Transaction, table: str) -> bool:
-    return db.has(table) and bool(db.rows(f"SELECT 1 FROM {quote(table)} LIMIT 1"))

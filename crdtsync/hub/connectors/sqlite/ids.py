@@ -104,7 +104,7 @@ class SQLiteNumbering(Numbering):
 
 def _counted(db: Transaction, table: str) -> int | None:
     """The highest id that a table has had; None unless it has AUTOINCREMENT."""
-    definition = db.one("SELECT sql FROM sqlite_master WHERE type = 'table' AND name = ? COLLATE NOCASE", table)
-    if not (AUTOINCREMENT.search(definition or "") and db.has("sqlite_sequence")):
+    entry = db.entry(table)
+    if not (entry and entry.kind == "table" and AUTOINCREMENT.search(entry.definition) and db.has("sqlite_sequence")):
         return None
     return int(db.one("SELECT seq FROM sqlite_sequence WHERE name = ? COLLATE NOCASE", table) or 0)

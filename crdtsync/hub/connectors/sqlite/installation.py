@@ -87,7 +87,7 @@ class Installation:
             self._db.execute(statement)
         self._db.execute(f"CREATE VIEW {quote(self._view)} AS SELECT {literal(json.dumps(digests))} AS digests")
         for table, reason in reasons.items() if note_gaps else ():
-            has_rows = self._db.rows(f"SELECT 1 FROM {quote(table)} LIMIT 1")
+            has_rows = self._db.has_rows(table)
             self._changes.add_gap(reason, table, "lost" if has_rows else "emptied")  # a reload may follow
 
     def _missed(self, triggers: Triggers) -> str:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Any
 
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import quote, tables
+from crdtsync.hub.connectors.sql.tables import Address, Index, Table
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.database import Transaction
+from crdtsync.hub.kit.catalogue import ForeignKey
 
-Collations = dict[str, str]  # the columns of an index in their order, each with its collation
+ROW_ID = "_rowid_"  # also the name of the index of a primary key that is the row id
+COLUMNS = 'SELECT name, pk, "notnull" OR pk, hidden, type, dflt_value FROM pragma_table_xinfo(?)'
 
 
 class NoTable(Unavailable):
@@ -20,66 +24,77 @@ class NoTable(Unavailable):
 
 
 @dataclass
-class Layout:
-    name: str  # as the flow spells it
+class Column(tables.Column):
+    declared: str
+    default: str | None  # in SQL
+
+
+@dataclass
+class Layout(Table):
+    """It has its name as the flow spells it, and only the unique indexes that cover all rows and no expression."""
+
+    columns: dict[str, Column]
     definition: str  # its CREATE TABLE
-    columns: list[str]
+    primary_key: list[str]
+    locator: list[str]  # the row id, or the primary key of a table that has none
     kinds: dict[str, str]  # of the columns that are decoded
-    address: list[str]  # the row id, or the primary key of a table that has none
-    generated: set[str]
-    unique: list[Collations]  # the primary key and unique indexes, except partial ones and those on expressions
+
+    @property
+    def address(self) -> Address:
+        return address_of(self.name)
 
     def writable(self, data: dict[str, Any]) -> dict[str, Any]:
         """The values of a record as SQLite takes them."""
-        names = (name for name in data if name not in self.generated)
+        names = (name for name in data if not self.columns[name].generated)
         return {name: values.storable(data[name], self.kinds.get(name)) for name in names}
 
-    def index_within(self, keys: Collection[str]) -> Collations | None:
-        """An index that makes these columns unique."""
-        return next((index for index in self.unique if index.keys() <= set(keys)), None)
+
+def address_of(name: str) -> Address:
+    """SQLite ignores the case of ASCII letters in names."""
+    return "", name.encode().lower().decode()
 
 
 def layout_of(db: Transaction, table: str) -> Layout:
     """Raises NoTable."""
-    definition = _definition(db, table)
-    columns = db.rows("SELECT name, upper(type), pk, hidden FROM pragma_table_xinfo(?)", table)
-    primary = [name for name, _, rank, _ in sorted(columns, key=lambda column: column[2]) if rank]
-    try:
-        db.execute(f"SELECT _rowid_ FROM {quote(table)} LIMIT 0")
-        address = ["_rowid_"]
-    except sqlite3.OperationalError:
-        address = primary
-    return Layout(
-        table,
-        definition,
-        columns=[name for name, *_ in columns],
-        kinds={name: values.KINDS[declared] for name, declared, *_ in columns if declared in values.KINDS},
-        address=address,
-        generated={name for name, _, _, hidden in columns if hidden},
-        unique=_unique_indexes(db, table, primary),
-    )
-
-
-def _definition(db: Transaction, table: str) -> str:
-    query = "SELECT type, rootpage, sql FROM sqlite_master WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE"
-    for kind, first_page, definition in db.rows(query, table):
-        if first_page:
-            return str(definition)
-        what = "view" if kind == "view" else "virtual table"
+    if (entry := db.entry(table)) is None:
+        raise NoTable(f"{db.file_name} has no table {table!r}. Create it, or correct `resource`.")
+    if entry.kind != "table":
         raise NoTable(
-            f"{table!r} in {db.file_name} is a {what}, which the hub can neither follow nor write. "
+            f"{table!r} in {db.file_name} is a {entry.kind}, which the hub can neither follow nor write. "
             "Set `resource` to a table that holds its rows."
         )
-    raise NoTable(f"{db.file_name} has no table {table!r}. Create it, or correct `resource`.")
+    rows = db.rows(COLUMNS, table)
+    columns = {name: Column(not required, bool(hidden), *rest) for name, _, required, hidden, *rest in rows}
+    primary = [row[0] for row in sorted(rows, key=lambda row: row[1]) if row[1]]
+    kinds = {name: kind for name, column in columns.items() if (kind := values.KINDS.get(column.declared.upper()))}
+    in_sql, locator = quote(table), [ROW_ID]
+    try:
+        db.execute(f"SELECT {ROW_ID} FROM {in_sql} LIMIT 0")
+    except sqlite3.OperationalError:
+        locator = primary
+    indexes = list(_unique_indexes(db, table, primary))
+    return Layout("", table, table, in_sql, in_sql, columns, indexes, entry.definition, primary, locator, kinds)
 
 
-def _unique_indexes(db: Transaction, table: str, primary: list[str]) -> list[Collations]:
+def _unique_indexes(db: Transaction, table: str, primary: list[str]) -> Iterator[Index]:
     indexes = db.rows('SELECT name, origin FROM pragma_index_list(?) WHERE "unique" AND NOT partial ORDER BY 1', table)
-    found: list[Collations] = []
-    if primary and all(origin != "pk" for _, origin in indexes):  # it is the row id
-        found.append({primary[0]: "BINARY"})
+    if primary and all(origin != "pk" for _, origin in indexes):
+        yield Index(primary[:1], ROW_ID, True, collations=["BINARY"])
     for name, _ in indexes:
-        columns = db.rows("SELECT name, upper(coll) FROM pragma_index_xinfo(?) WHERE key ORDER BY seqno", name)
-        if all(column is not None for column, _ in columns):
-            found.append({column[0]: column[1] for column in columns})
-    return found
+        query = "SELECT name, upper(coll) FROM pragma_index_xinfo(?) WHERE key ORDER BY seqno"
+        if None not in (collations := dict[Any, str](db.rows(query, name))):
+            yield Index(list(collations), quote(name), True, collations=list(collations.values()))
+
+
+def foreign_keys_of(db: Transaction, table: str) -> Iterator[ForeignKey]:
+    """Those whose parent has the columns, in its own spelling.  One that names none refers to the primary key."""
+    query = 'SELECT id, "table", "from", "to", on_delete, on_update FROM pragma_foreign_key_list(?)'
+    spelling = "SELECT name FROM pragma_table_xinfo(?) WHERE name = ? COLLATE NOCASE"
+    for _, group in groupby(db.rows(f"{query} ORDER BY id DESC, seq", table), lambda row: row[0]):
+        rows = list(group)
+        _, parent, _, to, on_delete, on_update = rows[0]
+        if (entry := db.entry(parent)) is None or entry.kind != "table":
+            continue
+        referenced = [db.one(spelling, parent, row[3]) for row in rows] if to else layout_of(db, parent).primary_key
+        if len(referenced) == len(rows) and all(referenced):
+            yield ForeignKey(tuple(row[2] for row in rows), entry.name, tuple(referenced), on_delete, on_update)

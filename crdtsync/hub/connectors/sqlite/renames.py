@@ -6,7 +6,7 @@ import sqlite3
 
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors.sql import KEY_TAKEN
-from crdtsync.hub.connectors.sql.dialect import Refused
+from crdtsync.hub.connectors.sql.refusals import Refused
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.writer import Key, Record, Writer, rejection
 

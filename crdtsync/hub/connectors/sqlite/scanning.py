@@ -1,4 +1,4 @@
-"""Reads the rows of a table a page at a time, by their address or in ranges of their key."""
+"""Reads the rows of a table a page at a time, by their row id or in ranges of their key."""
 
 from __future__ import annotations
 
@@ -37,16 +37,17 @@ class Scanner:
 
     def page_after(self, after: Place | None) -> tuple[Page, bool]:
         """A page of a scan, and whether more follow."""
-        order = dict.fromkeys(self._layout.address, "")
+        order = dict.fromkeys(self._layout.locator, "")
         rows, more = self._rows(order, after if after and len(after) == len(order) else None, None)
         return Page(self._events(order, rows), _place(order, rows[-1]) if rows else after), more
 
     def read_range(self, after: Place | None, until: Place | None, known: str) -> Range:
-        order = self._layout.index_within(sql.key_columns(self._flow))
-        if order is None or any(place is not None and len(place) != len(order) for place in (after, until)):
+        index = self._layout.index_within(sql.key_columns(self._flow))
+        if index is None or any(place is not None and len(place) != len(index.columns) for place in (after, until)):
             raise NotImplementedError(f"The table {self._flow.resource} has no index that orders these keys.")
+        order = dict(zip(index.columns, index.collations, strict=True))
         rows, more = self._rows(order, after, until)
-        checksum = xxh3_128_hexdigest(msgspec.msgpack.encode([self._layout.columns, self._layout.kinds, rows]))
+        checksum = xxh3_128_hexdigest(msgspec.msgpack.encode([list(self._layout.columns), self._layout.kinds, rows]))
         if more:
             return Range(_place(order, rows[-1]), checksum, self._events(order, rows))
         return Range(until, checksum, None if checksum == known else self._events(order, rows))

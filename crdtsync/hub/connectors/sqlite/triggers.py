@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from crdtsync.hub.connectors.sql import literal, quote, quoted
 from crdtsync.hub.connectors.sqlite.change_table import NOW
-from crdtsync.hub.connectors.sqlite.layout import Collations, Layout
+from crdtsync.hub.connectors.sqlite.layout import Layout
 
 DROPPABLE_MAX = 900  # columns; SQLite limits the depth of a join's condition to 1,000
 NOTES_MAX = 1 << 16  # for each table
@@ -26,11 +26,12 @@ class Triggers:
     def __init__(self, change_table: str, layout: Layout, keys: list[str]) -> None:
         self.layout, self.keys = layout, keys
         self.width = len(layout.columns) + len(keys)  # the most values that one of them records
-        self.description = self._describe(layout.columns)
+        self.description = self._describe(list(layout.columns))
         self._prefix = f"{change_table}:{layout.name}:"
         self._changes = quote(change_table)
         self._table = quote(layout.name)
-        self._other_indexes = [index for index in layout.unique if any(index.get(key) != "BINARY" for key in keys)]
+        indexes = (dict(zip(index.columns, index.collations, strict=True)) for index in layout.indexes)
+        self._other_indexes = [index for index in indexes if any(index.get(key) != "BINARY" for key in keys)]
         self._first_note = -(zlib.crc32(layout.name.encode()) + 1) * NOTES_MAX
         self._is_note = f"seq BETWEEN {self._first_note} AND {self._first_note + NOTES_MAX - 1}"
 
@@ -59,7 +60,7 @@ class Triggers:
         return literal(json.dumps([self.layout.name, columns, self.keys, self.layout.kinds]))
 
     def _is_row(self, which: str) -> str:
-        return " AND ".join(f"t.{quote(name)} = {which}.{quote(name)}" for name in self.layout.address)
+        return " AND ".join(f"t.{quote(name)} = {which}.{quote(name)}" for name in self.layout.locator)
 
     def _record(self, op: str, description: str, values: list[str], source: str) -> str:
         return (
@@ -81,7 +82,7 @@ class Triggers:
         notes = [self._note(number, index, but_not_itself) for number, index in enumerate(self._other_indexes)]
         return [f"DELETE FROM {self._changes} WHERE {self._is_note}", *notes]
 
-    def _note(self, number: int, index: Collations, but_not_itself: str) -> str:
+    def _note(self, number: int, index: dict[str, str], but_not_itself: str) -> str:
         equal = (f"{quote(name)} = NEW.{quote(name)} COLLATE {quote(collation)}" for name, collation in index.items())
         rival = f"FROM {self._table} t WHERE {' AND '.join(equal)}{but_not_itself}"
         keys = ", ".join(f"(SELECT t.{quote(name)} {rival})" for name in self.keys)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from typing import Any
@@ -12,7 +12,7 @@ from crdtsync.hub.kit import jsontext
 KINDS = {"JSON": "json", "BOOL": "boolean", "BOOLEAN": "boolean"}  # declared types that SQLite has no storage class for
 
 
-def record(columns: Sequence[str], values: Sequence[Any], kinds: dict[str, str]) -> dict[str, Any]:
+def record(columns: Iterable[str], values: Sequence[Any], kinds: dict[str, str]) -> dict[str, Any]:
     """A row by the names of its columns.  Surplus values are left out."""
     data = dict(zip(columns, values, strict=False))
     for name, kind in kinds.items():

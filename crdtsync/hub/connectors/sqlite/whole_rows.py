@@ -8,44 +8,31 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from itertools import groupby
 from typing import Any
 
-from crdtsync.hub.connector import TransactionRefused, Write
+from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import quote
-from crdtsync.hub.connectors.sql.dialect import (
-    ACTIONS,
-    CONSTANT,
-    KEYS_AT_ONCE,
-    Address,
-    ForeignKey,
-    Refused,
-    Row,
-    SqlRows,
-    Table,
-    Unreadable,
-)
+from crdtsync.hub.connectors.sql.dialect import ACTIONS, CONSTANT, KEYS_AT_ONCE, ForeignKey, Row, SqlRows, Unreadable
+from crdtsync.hub.connectors.sql.tables import Address
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
-from crdtsync.hub.connectors.sqlite.layout import Layout, NoTable, layout_of
-from crdtsync.hub.connectors.sqlite.writer import rejection
+from crdtsync.hub.connectors.sqlite.layout import Layout, NoTable, address_of, foreign_keys_of, layout_of
+from crdtsync.hub.connectors.sqlite.writer import attempt
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.spec import Flow
 
-FOREIGN_KEYS = """
-    SELECT m.name, f.id, f.on_delete, f."from", f."to" FROM sqlite_master m, pragma_foreign_key_list(m.name) f
-    WHERE m.type = 'table' AND m.rootpage AND f."table" = ? COLLATE NOCASE ORDER BY m.name, f.id, f.seq
+REFERRERS = """
+    SELECT DISTINCT m.name FROM sqlite_master m, pragma_foreign_key_list(m.name) f
+    WHERE m.type = 'table' AND m.rootpage AND f."table" = ? COLLATE NOCASE ORDER BY m.name
 """
-COLUMNS = 'SELECT name, "notnull", dflt_value, pk FROM pragma_table_xinfo(?)'
 
 
-class SQLiteRows(SqlRows):
+class SQLiteRows(SqlRows[Layout]):
     def __init__(self, database: Database, flows: Sequence[Flow]) -> None:
         self._database, self._flows = database, flows
         self._db: Transaction
         self._layouts: dict[Address, Layout] = {}
-        self._tables: dict[Address, Table] = {}
 
     @contextmanager
     def session(self) -> Iterator[None]:
@@ -60,51 +47,41 @@ class SQLiteRows(SqlRows):
 
     # -- tables
 
-    def table_of(self, resource: str) -> Table:
-        address = _address(resource)
-        if address not in self._tables:
-            layout = self._layouts[address] = layout_of(self._db, resource)
-            required = {name for name, not_null, _, rank in self._db.rows(COLUMNS, resource) if not_null or rank}
-            key = next((list(index) for index in layout.unique if index.keys() <= required), [])
-            nullable, name = set(layout.columns) - required, quote(resource)
-            self._tables[address] = Table(
-                address, resource, name, name, layout.columns, key, layout.generated, nullable
-            )
-        return self._tables[address]
+    def table_of(self, resource: str) -> Layout:
+        return layout_of(self._db, resource)
 
-    def table(self, address: Address) -> Table:
-        query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name = ? COLLATE NOCASE"
-        try:
-            return self._tables.get(address) or self.table_of(self._db.one(query, address[1]) or address[1])
-        except NoTable:
-            raise Unreadable(f"{self._db.file_name} has no table {address[1]}.") from None
+    def table(self, address: Address) -> Layout:
+        if address not in self._layouts:
+            entry = self._db.entry(address[1])
+            try:
+                self._layouts[address] = self.table_of(entry.name if entry else address[1])
+            except NoTable:
+                raise Unreadable(f"{self._db.file_name} has no table {address[1]}.") from None
+        return self._layouts[address]
 
     def resources(self) -> dict[Address, str]:
-        return {_address(flow.resource): flow.resource for flow in self._flows}
+        return {address_of(flow.resource): flow.resource for flow in self._flows}
 
-    def foreign_keys_to(self, table: Table) -> list[ForeignKey]:
-        """One that names no columns refers to the primary key."""
-        keys = []
-        for (child, _, action), group in groupby(self._db.rows(FOREIGN_KEYS, table.label), lambda row: row[:3]):
-            columns, referenced = zip(*(row[3:] for row in group), strict=True)
-            if None in referenced:
-                primary = "SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk"
-                referenced = tuple(name for (name,) in self._db.rows(primary, table.label))
-            spellings = {name.lower(): name for name in table.columns}
-            names = [spellings[name.lower()] for name in referenced if name.lower() in spellings]
-            if len(names) == len(columns):  # otherwise SQLite refuses every deletion
-                keys.append(ForeignKey(_address(child), child, columns, table.rows, names, ACTIONS.get(action, "none")))
-        return keys
+    def foreign_keys_to(self, table: Layout) -> list[ForeignKey]:
+        """SQLite refuses every deletion that meets one of those which `foreign_keys_of` leaves out."""
+        return [
+            ForeignKey(
+                address_of(child), child, key.columns, table.rows, key.referenced, ACTIONS.get(key.on_delete, "none")
+            )
+            for (child,) in self._db.rows(REFERRERS, table.name)
+            for key in reversed(list(foreign_keys_of(self._db, child)))
+            if address_of(key.table) == table.address
+        ]
 
     # -- reading
 
-    def find(self, flow: Flow, table: Table, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
+    def find(self, flow: Flow, table: Layout, writes: Sequence[Write]) -> Iterable[tuple[int, Row]]:
         names = sql.key_columns(flow)
         given = [[values.key_text(write.key_data[name]) for name in names] for write in writes]
         usable = [index for index, key in enumerate(given) if _is_unicode("".join(key))]
         same = " AND ".join(f"t.{quote(name)} = v.column{number + 2}" for number, name in enumerate(names))
         columns = ", ".join(f"t.{quote(name)}" for name in table.columns)
-        places, found = [table.columns.index(name) for name in names], []
+        places, found = table.places(names), []
         for some in chunks(usable, KEYS_AT_ONCE):
             keys = ", ".join(f"({at}, {', '.join(map(_text, given[at]))})" for at in some)
             select = f"SELECT v.column1, {columns} FROM (VALUES {keys}) v JOIN {table.rows} t ON {same}"
@@ -115,7 +92,7 @@ class SQLiteRows(SqlRows):
                     found.append((index, row))
         return found
 
-    def read(self, table: Table, statement: str) -> Iterator[Row]:
+    def read(self, table: Layout, statement: str) -> Iterator[Row]:
         connection = self._db.connection
         connection.text_factory = _kept_text
         try:
@@ -128,26 +105,17 @@ class SQLiteRows(SqlRows):
         finally:
             connection.text_factory = values.text
 
-    def data(self, table: Table, resource: str, row: Row) -> dict[str, Any]:
+    def data(self, table: Layout, resource: str, row: Row) -> dict[str, Any]:
         plain = [value[0] if type(value) is list else value for value in row]
-        return values.record(table.columns, plain, self._layouts[table.address].kinds)
+        return values.record(table.columns, plain, table.kinds)
 
     # -- writing
 
     @contextmanager
     def attempt(self, flow: Flow) -> Iterator[None]:
-        is_joined = self._database.joined is not None
-        with self._database.writing() as db:
+        with attempt(self._database) as db:
             self._use(db)
-            try:
-                yield
-                if not is_joined:
-                    db.commit()  # which checks the deferred constraints
-            except (sqlite3.IntegrityError, sqlite3.DataError) as error:
-                result = rejection(error)
-                if is_joined and not db.connection.in_transaction:  # a trigger has rolled all of it back
-                    raise TransactionRefused(result.reason, curable=result.curable) from None
-                raise Refused(result) from None
+            yield
 
     def run(self, statements: Iterable[str]) -> None:
         """A table's own ON CONFLICT REPLACE would delete the row that is in the way."""
@@ -157,7 +125,7 @@ class SQLiteRows(SqlRows):
 
     # -- SQL
 
-    def literal(self, table: Table, name: str, value: Any) -> str:
+    def literal(self, table: Layout, name: str, value: Any) -> str:
         if value is None:
             return "NULL"
         if isinstance(value, float):
@@ -168,22 +136,16 @@ class SQLiteRows(SqlRows):
             return f"CAST(X'{value[0].hex()}' AS TEXT)"
         return _text(value) if isinstance(value, str) else f"{value:d}"
 
-    def has_value(self, table: Table, name: str, value: Any) -> str:
+    def has_value(self, table: Layout, name: str, value: Any) -> str:
         return f"{quote(name)} = {self.literal(table, name, value)} COLLATE BINARY"
 
-    def has_default(self, table: Table, name: str) -> str:
-        ((default, rank),) = (row[2:] for row in self._db.rows(COLUMNS, table.label) if row[0] == name)
-        if default is None:
-            return "1" if rank else "0"  # SQLite numbers the rows
+    def has_default(self, table: Layout, name: str) -> str:
+        if (default := table.columns[name].default) is None:
+            return "1" if name in table.primary_key else "0"  # SQLite numbers the rows
         return f"{quote(name)} = {default}" if CONSTANT.fullmatch(default) else "1"
 
-    def one_row(self, table: Table, condition: str) -> str:
+    def one_row(self, table: Layout, condition: str) -> str:
         return f"_rowid_ = (SELECT _rowid_ FROM {table.rows} WHERE {condition} LIMIT 1)"
-
-
-def _address(name: str) -> Address:
-    """SQLite ignores the case of ASCII letters in names."""
-    return "", name.encode().lower().decode()
 
 
 def _kept_text(raw: bytes) -> str | list[bytes]:

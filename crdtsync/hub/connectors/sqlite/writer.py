@@ -6,18 +6,19 @@ A key column can take different keys for equal, by its collation or its affinity
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.numbering import ROW_EXISTS
 from crdtsync.hub.connectors.sql import quote, quoted
-from crdtsync.hub.connectors.sql.dialect import Refused
+from crdtsync.hub.connectors.sql.refusals import Refused
 from crdtsync.hub.connectors.sql.row_owners import RowOwners
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ROW_OPS, ChangeTable, event_of
-from crdtsync.hub.connectors.sqlite.database import Transaction
+from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.layout import layout_of
 from crdtsync.hub.connectors.sqlite.triggers import same_key
 from crdtsync.hub.spec import Flow
@@ -32,12 +33,22 @@ def rejection(error: Exception) -> Result:
     return Result("rejected", f"SQLite refused the row: {error}.", curable=curable)
 
 
-def commit(db: Transaction) -> None:
-    """Raises Refused, if a deferred constraint fails."""
+@contextmanager
+def attempt(database: Database) -> Iterator[Transaction]:
+    """Like `Database.writing`.  Raises Refused, or TransactionRefused if a trigger has ended the joined transaction."""
+    joined = database.joined
     try:
-        db.commit()
-    except sqlite3.IntegrityError as error:
-        raise Refused(rejection(error)) from None
+        with database.writing() as db:
+            try:
+                yield db
+                if joined is None:
+                    db.commit()  # which checks the deferred constraints
+            except (sqlite3.IntegrityError, sqlite3.DataError) as error:
+                raise Refused(rejection(error)) from None
+    except Refused as error:
+        if joined is not None and not joined.connection.in_transaction:
+            raise error.of_transaction() from None
+        raise
 
 
 class Writer:
@@ -49,7 +60,7 @@ class Writer:
         equal = " AND ".join(f"{quote(name)} = ?" for name in keys)
         self._select = f"SELECT {quoted(self._layout.columns)} FROM {self._table} WHERE {equal}"
         self._same_key = same_key(keys, (f"?{number + 1}" for number in range(len(keys))))
-        self._key_places = [self._layout.columns.index(name) for name in keys]
+        self._key_places = self._layout.places(keys)
         self._version = changes.latest()
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
