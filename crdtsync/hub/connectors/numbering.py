@@ -27,17 +27,9 @@ class Numbering(ABC):
     text_type: ClassVar[str] = "text"  # holds 512 bytes, compares exactly, and two of them fit into an index
     table_options: ClassVar[str] = ""  # what follows CREATE TABLE (...)
     for_update: ClassVar[str] = " FOR UPDATE"
-
-    def quote(self, name: str) -> str:
-        return sql.quote(name)
-
-    def table(self, resource: str) -> str:
-        """A table in SQL."""
-        return self.quote(resource)
-
-    def text(self, value: str) -> str:
-        """A constant in SQL."""
-        return sql.literal(value)
+    quote = staticmethod(sql.quote)
+    table = staticmethod(sql.quote)  # a resource in SQL
+    text = staticmethod(sql.literal)  # a constant in SQL
 
     @abstractmethod
     def query(self, statement: str) -> list[Any]:

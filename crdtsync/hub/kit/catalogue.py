@@ -78,3 +78,4 @@ class Catalogue(Protocol):
 
     def fitted(self, table: TableDefinition) -> TableDefinition:
         """The definition that the table's rows keep to, if the database does not enforce it.  It may read them all."""
+        return table

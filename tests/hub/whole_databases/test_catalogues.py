@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from crdtsync.hub.connectors.mysql.dialect import MySQLDialect
+from crdtsync.hub.connectors.mysql.catalogue import MySQLDialect
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database as PostgresDatabase
 from crdtsync.hub.connectors.postgres.settings import Settings

@@ -4,7 +4,7 @@
 |----------------------------------------------------|------------------------------------------------------------|
 | `settings`, `database`                             | the keys of the hub file; connections and transactions     |
 | `tables`, `schema`                                 | what the server says about a table                         |
-| `catalogue`, `dialect`, `ids`                      | describe and create tables, in shared terms; local ids     |
+| `catalogue`, `ids`                                 | describe and create tables, in shared terms; local ids     |
 | `values`, `charsets`, `keys`, `rows`               | values in SQL, rows as events, and their versions          |
 | `gtids`, `transactions`, `position`, `horizon`     | places in the log                                          |
 | `binlog`, `table_maps`, `row_events`, `statements` | the replica's connection, and its events                   |
@@ -13,11 +13,10 @@
 | `cascades`, `referrers`                            | work out what foreign keys do, which is not logged         |
 | `lineage`                                          | tells a restart from a purged log, a failover or a restore |
 | `watch`, `replication`                             | the tables that are followed; the stream                   |
-| `snapshot`, `epoch`                                | scans and checksums; when a target may have lost rows      |
-| `shares`                                           | selects the rows of one partition of the hub               |
+| `snapshot`, `whole_rows`                           | scans and checksums; saves whole rows, and puts them back  |
 | `writer`, `renames`, `history`, `refusals`         | writes                                                     |
 | `marks`                                            | tells the stream which writes are the hub's                |
-| `identity`                                         | tells who the database is, and keeps the hub's own mark    |
+| `identity`                                         | who the database is, its epochs, and the hub's own mark    |
 | `fence`                                            | keeps out a node that has lost its role                    |
 | `requirements`, `checks`                           | what the hub needs, and `crdtsync hub check`               |
 """
@@ -35,7 +34,6 @@ from crdtsync.hub.connectors.mysql import horizon, identity, lineage
 from crdtsync.hub.connectors.mysql.catalogue import MySQLCatalogue
 from crdtsync.hub.connectors.mysql.checks import Checker
 from crdtsync.hub.connectors.mysql.database import Database, unavailable_on_error
-from crdtsync.hub.connectors.mysql.epoch import Epochs
 from crdtsync.hub.connectors.mysql.history import HistoryWriter
 from crdtsync.hub.connectors.mysql.ids import Inserter, MySQLNumbering
 from crdtsync.hub.connectors.mysql.marks import Marks
@@ -64,7 +62,7 @@ class MySQL(SqlServer):
         self._db = Database(self.settings, folder, Fence(system.name, flows, lambda: self.term))
         self._mark = self.settings.mark or system.name
         self._schema = Schema(self._db, flows, lambda flow: self.keeps_json_null(flow))  # the hub sets that later
-        self._marks, self._epochs = Marks(self._schema, self._mark), Epochs(self._schema)
+        self._marks, self._epochs = Marks(self._schema, self._mark), identity.Epochs(self._schema)
 
     def check(self) -> list[Problem]:
         with unavailable_on_error():

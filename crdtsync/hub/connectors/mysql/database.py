@@ -19,7 +19,7 @@ from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.mysql.fence import enter
 from crdtsync.hub.connectors.mysql.settings import Address, Settings
 from crdtsync.hub.connectors.sql import hub_marks
-from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
 from crdtsync.hub.kit.batching import within_size
 
 CONNECT_SECONDS = 10
@@ -98,15 +98,14 @@ def unavailable_on_error() -> Iterator[None]:
         raise Unavailable(f"MySQL: the connection has failed: {error}.") from None
 
 
-class Database:
+class Database(FencedConnection):
     """One connection in autocommit mode, opened on first use."""
 
     def __init__(self, settings: Settings, folder: Path, fence: Fence = UNFENCED) -> None:
-        self.settings, self._folder, self.fence = settings, folder, fence
+        super().__init__(fence)
+        self.settings, self._folder = settings, folder
         self.address = Address.parse(settings.url)
-        self._connection: Any = None
         self._depth = 0  # of `transaction`
-        self._needs_fence = self._skips_fence = False
         self.process = ""  # once it is set, a new connection must find this `running_process`
 
     def another(self) -> Database:
@@ -130,15 +129,6 @@ class Database:
             self.close()
             raise
         return self._connection
-
-    @contextmanager
-    def unfenced(self) -> Iterator[None]:
-        """For reads before the hub knows who answers.  The fence would create a table there, and end sessions."""
-        self._skips_fence = True
-        try:
-            yield
-        finally:
-            self._skips_fence = False
 
     def running_process(self) -> str:
         """It changes with a restart, and differs between a server and its clone."""
@@ -204,6 +194,11 @@ class Database:
         with self.connection.cursor() as cursor:
             cursor.execute(statement)
             return list(cursor.fetchall())
+
+    def texts(self, statement: str) -> list[Any]:
+        """The same, with text in place of the bytes that the server sends for some names and binary strings."""
+        rows = self.query(statement)
+        return [tuple(v.decode(errors="replace") if isinstance(v, bytes) else v for v in row) for row in rows]
 
     def one(self, statement: str) -> Any:
         rows = self.query(statement)

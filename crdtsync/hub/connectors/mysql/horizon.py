@@ -40,13 +40,9 @@ def logged(db: Database) -> GtidSet:
     return _gtids(db, "gtid_binlog_pos" if db.server.is_mariadb else "gtid_executed")
 
 
-def has_logged(db: Database, transactions: GtidSet) -> bool:
-    return _gtids(db, "gtid_binlog_state" if db.server.is_mariadb else "gtid_executed").includes(transactions)
-
-
 def has_applied(db: Database, transactions: GtidSet) -> bool:
     """Also as a replica of MariaDB that does not log what it applies."""
-    if has_logged(db, transactions):
+    if _gtids(db, "gtid_binlog_state" if db.server.is_mariadb else "gtid_executed").includes(transactions):
         return True
     return db.server.is_mariadb and _gtids(db, "gtid_slave_pos").includes(transactions)
 

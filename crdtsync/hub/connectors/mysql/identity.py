@@ -1,10 +1,11 @@
-"""Tells who a database is, and leaves the hub's mark in it.
+"""Tells who a database is and when it may have lost rows, and leaves the hub's mark in it.
 
 MariaDB has no identifier but `server_id`, which is 1 on most servers.  There the mark has to tell them apart.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Sequence
 from functools import partial
 from typing import Any
@@ -12,10 +13,20 @@ from typing import Any
 import pymysql
 from pymysql.constants import ER
 
-from crdtsync.hub.connectors.mysql.database import DENIED, Database, Ignoring, error_number, table_name, text_literal
+from crdtsync.hub.connectors.mysql.database import (
+    DENIED,
+    STARTED,
+    Database,
+    Ignoring,
+    error_number,
+    table_name,
+    text_literal,
+)
 from crdtsync.hub.connectors.mysql.position import Position
+from crdtsync.hub.connectors.mysql.schema import Schema
+from crdtsync.hub.connectors.mysql.tables import Relation, condition
 from crdtsync.hub.connectors.sql import hub_marks
-from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
+from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 
@@ -53,10 +64,9 @@ def identify(db: Database, system: str, flows: Sequence[Flow], stored: Any) -> I
 
 
 def _marks(db: Database) -> list[Mark]:
-    rows = []
     with Ignoring(*MISSING, *DENIED):
-        rows = db.query(f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}")
-    return [Mark(hub.decode(), system.decode(), counter) for hub, system, counter in rows]
+        return [Mark(*row) for row in db.texts(hub_marks.SELECT)]
+    return []
 
 
 def _predecessors(db: Database) -> list[str]:
@@ -64,8 +74,7 @@ def _predecessors(db: Database) -> list[str]:
     if db.server.is_mariadb:
         servers = {gtid.split("-")[1] for gtid in db.one(REPLICATED_IN_MARIADB).split(",") if gtid.strip()}
     else:
-        listed = db.one(REPLICATED)
-        text = listed.decode() if isinstance(listed, bytes) else listed
+        ((text,),) = db.texts(REPLICATED)
         servers = {gtids.strip().partition(":")[0] for gtids in text.split(",") if gtids.strip()}
     return sorted(servers - {db.server.identity})
 
@@ -105,3 +114,27 @@ def _run_on_table(db: Database, statement: str) -> None:
         db.run([statement])
         return
     db.run([CREATE, statement])
+
+
+class Epochs:
+    """One changes when a table may have lost rows: another server, a restart, a new table, other columns."""
+
+    def __init__(self, schema: Schema) -> None:
+        self._db, self._tables, self._sees_storage = schema.db, schema.tables, True
+
+    def of(self, resource: str) -> str:
+        db, table = self._db, self._tables.require(resource)
+        created = db.one(f"SELECT create_time FROM information_schema.tables WHERE {condition(table.full_name)}")
+        parts = [db.server.identity, db.one(STARTED), table.definition, created, self._storage(table)]
+        return f"{zlib.crc32(ascii(parts).encode()):08x}"
+
+    def _storage(self, table: Relation) -> object:
+        """TRUNCATE gives a table or a partition a new tablespace.  Only a user with PROCESS can see that."""
+        view = "innodb_sys_tables" if self._db.server.is_mariadb else "innodb_tables"
+        name = "/".join(table.full_name)
+        names = f"name = {text_literal(name)} OR LEFT(name, {len(name) + 1}) = {text_literal(name + '#')}"
+        with Ignoring(*DENIED):
+            query = f"SELECT table_id, space FROM information_schema.{view} WHERE {names} ORDER BY 1"
+            return self._db.query(query) if self._sees_storage else None
+        self._sees_storage = False
+        return None

@@ -36,6 +36,9 @@ class Inserter(Writer):
 class MySQLNumbering(Numbering):
     text_type = "varbinary(512)"
     table_options = " ENGINE=InnoDB"
+    quote = staticmethod(quote)
+    table = staticmethod(table_name)
+    text = staticmethod(text_literal)
 
     def __init__(
         self,
@@ -46,19 +49,9 @@ class MySQLNumbering(Numbering):
         self._db, self._tables = schema.db, schema.tables
         self._offset_for, self._inserter_for = offset_for, inserter_for
 
-    def quote(self, name: str) -> str:
-        return quote(name)
-
-    def table(self, resource: str) -> str:
-        return table_name(resource)
-
-    def text(self, value: str) -> str:
-        return text_literal(value)
-
     def query(self, statement: str) -> list[Any]:
         with unavailable_on_error():
-            rows = self._db.query(statement)
-        return [tuple(value.decode() if isinstance(value, bytes) else value for value in row) for row in rows]
+            return self._db.texts(statement)
 
     def has_table(self, resource: str) -> bool:
         with unavailable_on_error():

@@ -10,19 +10,40 @@ from typing import Any
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.mysql import horizon, values
+from crdtsync.hub.connectors.mysql.charsets import UTF8
 from crdtsync.hub.connectors.mysql.database import Database, Ignoring, quote
 from crdtsync.hub.connectors.mysql.keys import Key, KeyColumns
 from crdtsync.hub.connectors.mysql.rows import Source, version_at
-from crdtsync.hub.connectors.mysql.shares import share_filter
 from crdtsync.hub.connectors.mysql.tables import Column, Relation, condition
+from crdtsync.hub.connectors.sql import literal
+from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 1000
 PAGE_BYTES = 8 << 20  # a page ends with the row that reaches it
 UNORDERED = ("enum", "set", "float", "bit")  # these are not compared with a constant as they are sorted
 TIMED_OUT = (1969, 3024)  # error numbers
+# The types of the keys that the server can assign to partitions, beside the integers.
+REGULAR = ("uuid", "date")
+TEXTS = ("char", "varchar", "tinytext", "text", "mediumtext", "longtext")
+CHARSETS = (*UTF8, "latin1")  # the server and the hub agree on which of their characters are ASCII
 
 Raw = tuple[bytes | None, ...]
+
+
+def _without(text: str, characters: str) -> str:
+    for character in characters:
+        text = f"replace({text}, {literal(character)}, '')"
+    return text
+
+
+SHARE_DIALECT = Dialect(
+    joined=lambda texts: f"concat({', '.join(texts)})",
+    matches=lambda text, pattern: f"{text} REGEXP {literal(pattern)}",
+    without=_without,
+    integer=lambda digits: f"CAST({digits} AS UNSIGNED)",
+    digest=lambda text, digits: f"CAST(conv(left(sha2({text}, 256), {digits}), 16, 10) AS UNSIGNED)",
+)
 
 
 def paging_key(table: Relation) -> list[str]:
@@ -164,3 +185,19 @@ def _take(rows: Iterator[Raw]) -> tuple[list[Raw], bool]:
         if size >= PAGE_BYTES or len(page) == PAGE_ROWS:
             break
     return page, size >= PAGE_BYTES
+
+
+def share_filter(flow: Flow, table: Relation) -> ShareFilter:
+    """How the server finds the rows of one partition of the hub."""
+    parts = {name: part for name, column in table.columns.items() if (part := _key_part(column))}
+    return ShareFilter(flow, parts, SHARE_DIALECT)
+
+
+def _key_part(column: Column) -> KeyPart | None:
+    value = quote(column.name)
+    text = f"CONVERT({value} USING utf8mb4) COLLATE utf8mb4_bin"
+    if column.type in values.INTEGERS and not column.is_boolean:
+        return KeyPart("integer", value, text)
+    if column.type in REGULAR:
+        return KeyPart("regular", value, text)
+    return KeyPart("text", value, text) if column.type in TEXTS and column.charset in CHARSETS else None

@@ -139,7 +139,7 @@ class Tables:
 
     def find(self, name: Name) -> Relation | None:
         try:
-            definition = NEXT_ID.sub(r"\1", _text(self._db.query(f"SHOW CREATE TABLE {qualified(name)}")[0][1]))
+            definition = NEXT_ID.sub(r"\1", self._db.texts(f"SHOW CREATE TABLE {qualified(name)}")[0][1])
         except pymysql.MySQLError as error:
             if error_number(error) in NO_SUCH_TABLE:
                 return None
@@ -168,9 +168,8 @@ class Tables:
         shared = (*self.address_of(name), self.resource_of(name), qualified(name), qualified(name), columns, indexes)
         return Relation(*shared, name, definition, kind, engine or "", bool(has_transactions), references)
 
-    def _rows(self, query: str, name: Name) -> list[list[Any]]:
-        rows = self._db.query(query.format(table=condition(name)))
-        return [[_text(value) if isinstance(value, bytes) else value for value in row] for row in rows]
+    def _rows(self, query: str, name: Name) -> list[Any]:
+        return self._db.texts(query.format(table=condition(name)))
 
     def _indexes(self, name: Name) -> list[Index]:
         found: dict[str, Index] = {}
@@ -189,7 +188,3 @@ class Tables:
 
 def _names(text: str) -> tuple[str, ...]:
     return tuple(name[1:-1].replace("``", "`") for name in re.findall(QUOTED, text))
-
-
-def _text(value: str | bytes) -> str:
-    return value.decode(errors="replace") if isinstance(value, bytes) else value

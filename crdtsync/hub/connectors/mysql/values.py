@@ -138,7 +138,7 @@ def parser_of(column: Column, charsets: Charsets, *, keeps_null: bool = False) -
 def literal(column: Column, value: Any) -> str:
     """A value in SQL.  Raises Unfit."""
     if column.type == "json":
-        return "NULL" if value is None and column.nullable else _json(value)
+        return "NULL" if value is None and column.nullable else text_literal(_dumps(value).decode())
     if value is None or value is JSON_NULL:
         return "NULL"
     if column.type in NUMBERS:
@@ -151,10 +151,6 @@ def literal(column: Column, value: Any) -> str:
     if column.type in ("enum", "set"):
         text = _members(column, value, text)
     return text_literal(text)
-
-
-def _json(value: Any) -> str:
-    return text_literal(_dumps(value).decode())
 
 
 def _number(column: Column, value: Any) -> str:

@@ -6,7 +6,7 @@
 | `database`    | connections, and what the catalog says about a table      |
 | `fence`       | keeps out a node that has lost its role                   |
 | `poolers`     | refuses a pooler that shares sessions                     |
-| `identity`    | tells who the database is, and keeps the hub's mark       |
+| `identity`    | who the database is, its epochs, and the hub's mark       |
 | `catalogue`   | describes and creates tables, in shared terms             |
 | `values`      | PostgreSQL's text format to Python values, and JSON back  |
 | `rows`        | rows to events, and their versions                        |
@@ -24,14 +24,12 @@
 | `horizon`     | the version of rows that are read while the stream runs   |
 | `visibility`  | finds rows that the role cannot see                       |
 | `snapshot`    | scans a table, or compares a range of it by checksum      |
-| `shares`      | selects the rows of one partition of the hub              |
-| `epoch`       | tells when a target may have lost rows                    |
 | `rowsets`     | the rows of a batch as a relation in SQL                  |
 | `writer`      | upserts and history rows                                  |
 | `violations`  | finds the rows of a batch that a foreign key refuses      |
 | `renames`     | changes keys in place                                     |
 | `ids`         | takes ids from sequences, and advances them               |
-| `services`    | how managed services change a setting                     |
+| `whole_rows`  | reads whole rows with their cascades, and puts them back  |
 | `checks`      | `crdtsync hub check`                                      |
 """
 
@@ -49,7 +47,6 @@ from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres import checks, fence, identity
 from crdtsync.hub.connectors.postgres.catalogue import PostgresCatalogue
 from crdtsync.hub.connectors.postgres.database import Database, refusal, unavailable_on_error
-from crdtsync.hub.connectors.postgres.epoch import Epochs
 from crdtsync.hub.connectors.postgres.ids import PostgresNumbering
 from crdtsync.hub.connectors.postgres.lineage import is_recognised
 from crdtsync.hub.connectors.postgres.position import Position, Server
@@ -76,7 +73,7 @@ class Postgres(SqlServer):
         self.db = Database(self.settings, Fence(system.name, flows, lambda: self.term))
         self.db.json_nulls = self._json_nulls
         self.publication = Publication(self.db, system.name, [flow for flow in flows if flow.inbound])
-        self._epochs = Epochs(self.db)
+        self._epochs = identity.Epochs(self.db)
         self._passes: dict[str, Snapshot] = {}  # by flow, the last that `read_range` has begun
         self._recognised: set[Server | None] = set()  # those of the positions that hold for this connection
         self._was_refused = False  # the last transaction was, at its commit

@@ -17,7 +17,7 @@ from crdtsync.hub.connectors.postgres import poolers, values
 from crdtsync.hub.connectors.postgres.fence import enter
 from crdtsync.hub.connectors.postgres.settings import Settings
 from crdtsync.hub.connectors.sql import hub_marks, quote, tables
-from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence
+from crdtsync.hub.connectors.sql.fences import UNFENCED, Fence, FencedConnection
 from crdtsync.hub.connectors.sql.tables import Index, MissingTable, NotATable, Table
 from crdtsync.hub.kit import jsontext
 
@@ -53,6 +53,7 @@ SAVEPOINT = (
 # SQLSTATEs that blame the row: its data, a constraint, a trigger, a size limit, a generated column.
 REFUSALS = ("22", "23", "27", "P0", "54", "428C9")
 CURABLE = ("23001", "23503", "23505", "23P01")  # those that blame another row: a foreign key, or a value that is taken
+WITHHELD = (psycopg2.ProgrammingError, psycopg2.NotSupportedError)  # from the role, or by a managed service
 
 FIXED_LENGTH = re.compile(r"character\((\d+)\)")
 OTHER_KINDS = {"v": "a view", "m": "a materialized view", "f": "a foreign table", "S": "a sequence", "i": "an index"}
@@ -180,19 +181,18 @@ def tree_sql(oid: str) -> str:
         SELECT * FROM tree"""
 
 
-class Database:
+class Database(FencedConnection):
     """One connection in autocommit mode, opened on first use."""
 
     def __init__(self, settings: Settings, fence: Fence = UNFENCED) -> None:
-        self.settings, self.fence = settings, fence
+        super().__init__(fence)
+        self.settings = settings
         # Chooses `Relation.json_nulls` among the JSON columns of a resource.
         self.json_nulls: Callable[[str, list[str]], Collection[str]] = lambda _resource, _names: ()
         self._opened: list[Any] = []
         self._parsers: dict[int, values.Parser | None] = dict(values.PARSERS)
         self._prepared: set[str] | None = set()  # the statements that the session has; None: it does not keep any
         self.is_joined = False  # within `joined`
-        self._connection: Any = None
-        self._needs_fence = self._skips_fence = False
         self.process: tuple[int, str] | None = None  # once it is set, a new connection must find this `PROCESS`
 
     def connect(self, factory: Any = None) -> Any:
@@ -229,15 +229,6 @@ class Database:
             enter(self._connection.cursor(), self.fence, self.settings.timeout)
             self._needs_fence = False
         return self._connection
-
-    @contextmanager
-    def unfenced(self) -> Iterator[None]:
-        """For reads before the hub knows who answers.  The fence would create a table there, and end sessions."""
-        self._skips_fence = True
-        try:
-            yield
-        finally:
-            self._skips_fence = False
 
     @property
     def in_transaction(self) -> bool:

@@ -1,21 +1,22 @@
-"""Tells who a database is, and leaves the hub's mark in it."""
+"""Tells who a database is and when it may have lost rows, and leaves the hub's mark in it."""
 
 from __future__ import annotations
 
 import time
+import zlib
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-import psycopg2
 from psycopg2 import errors
 
-from crdtsync.hub.connectors.postgres.database import PROCESS, Database, table_name
+from crdtsync.hub.connectors.postgres import shapes
+from crdtsync.hub.connectors.postgres.database import PROCESS, WITHHELD, Database, table_name
 from crdtsync.hub.connectors.postgres.position import Position
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.sql import hub_marks
-from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
+from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
 
@@ -37,7 +38,12 @@ PROMOTED = (
     "WHERE timeline_id = {timeline}",
 )
 SLOT = "SELECT confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = %s AND datoid = %s"
-WITHHELD = (psycopg2.ProgrammingError, psycopg2.NotSupportedError)  # from the role, or by a managed service
+
+# A crash of one backend empties unlogged tables and resets the statistics, but does not restart the server.
+CONTROL = """
+    SELECT system_identifier, timeline_id, pg_stat_get_bgwriter_stat_reset_time()::text
+    FROM pg_control_system(), pg_control_checkpoint()
+"""
 
 
 def identify(db: Database, publication: Publication, flows: Sequence[Flow], stored: Any) -> Identity:
@@ -45,7 +51,7 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
     with db.unfenced():
         ((database, started, port, is_standby, has_marks),) = db.query(SERVER)
         db.process = (database, started)
-        rows = db.query(f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}") if has_marks else []
+        rows = db.query(hub_marks.SELECT) if has_marks else []
         marks, system, info = [Mark(*row) for row in rows], _if_allowed(db, SYSTEM), db.connection.info
         timeline = 0 if is_standby else int(_if_allowed(db, TIMELINE) or "0", 16)
         ids = {"server": system, "database": str(database)} if system else {"database": str(database)}
@@ -71,10 +77,9 @@ def identify(db: Database, publication: Publication, flows: Sequence[Flow], stor
 
 
 def _if_allowed(db: Database, query: str) -> Any:
-    try:
+    with suppress(*WITHHELD):
         return db.one(query)
-    except WITHHELD:
-        return None
+    return None
 
 
 def _promoted(db: Database, timeline: int) -> float | None:
@@ -104,3 +109,23 @@ def leave_mark(db: Database, mark: Mark) -> bool:
     except (errors.ReadOnlySqlTransaction, errors.InvalidSchemaName, errors.RaiseException, *WITHHELD):
         return False
     return True
+
+
+class Epochs:
+    """One changes when a table may have lost rows: another server, a restart or crash, a new file, other columns."""
+
+    def __init__(self, db: Database) -> None:
+        self._db, self._reads_control = db, True
+
+    def of(self, resource: str) -> str:
+        table = self._db.table(resource)
+        entries = shapes.read_catalog(self._db, [table]).values()
+        storage = [(entry.parts, [each.digest for each in entry.attributes]) for entry in entries]
+        return f"{zlib.crc32(ascii([self._db.query(PROCESS), self._control(), storage]).encode()):08x}"
+
+    def _control(self) -> object:
+        try:
+            return self._db.query(CONTROL) if self._reads_control else None
+        except WITHHELD:
+            self._reads_control = False
+            return None

@@ -127,12 +127,11 @@ def sequence_problems(db: Database, flow: Flow) -> Iterator[Problem]:
 
 
 class PostgresNumbering(Numbering):
+    table = staticmethod(table_name)
+
     def __init__(self, db: Database, offset_for: Callable[[Flow], int | None]) -> None:
         """`offset_for` gives what the versions of a flow's table add to LSNs."""
         self._db, self._offset_for = db, offset_for
-
-    def table(self, resource: str) -> str:
-        return table_name(resource)
 
     def query(self, statement: str) -> list[Any]:
         with unavailable_on_error():

@@ -11,12 +11,11 @@ from __future__ import annotations
 from contextlib import closing
 from typing import NamedTuple
 
-import psycopg2
 from psycopg2 import errors
 from psycopg2.extras import LogicalReplicationConnection
 
 from crdtsync.hub.connector import Gap, Unavailable
-from crdtsync.hub.connectors.postgres.database import AS_STORED, PROCESS, Database
+from crdtsync.hub.connectors.postgres.database import AS_STORED, PROCESS, WITHHELD, Database
 from crdtsync.hub.connectors.postgres.pgoutput import BEGIN
 from crdtsync.hub.connectors.postgres.position import Commit, Position, Server
 from crdtsync.hub.connectors.postgres.publication import Publication
@@ -114,7 +113,7 @@ class Lineage:
         """A restart leaves a checkpoint at the end of the log.  Until a later one, that shows where the log ended."""
         try:
             checkpoint = self._db.one("SELECT checkpoint_lsn - '0/0' FROM pg_control_checkpoint()")
-        except (psycopg2.ProgrammingError, psycopg2.NotSupportedError):  # a managed service may withhold it
+        except WITHHELD:
             return False
         return bool(checkpoint + CHECKPOINT_BYTES < stored)
 

@@ -41,14 +41,11 @@ def _share_sessions(first: Any, second: Any) -> bool:
     seen: dict[Any, set[int]] = {first: set(), second: set()}
     for connection in seen:
         # Some proxies keep a session for a client once it has set something.  This changes nothing.
-        connection.cursor().execute("SET application_name = %s", (_application_name(connection),))
+        name = connection.info.parameter_status("application_name") or ""
+        connection.cursor().execute("SET application_name = %s", (name,))
     for connection in (first, first, second, second) * ROUNDS:
         seen[connection].add(_process_id(connection))
     return len(seen[first]) > 1 or len(seen[second]) > 1 or seen[first] == seen[second]
-
-
-def _application_name(connection: Any) -> str:
-    return str(connection.info.parameter_status("application_name") or "")
 
 
 def _process_id(connection: Any) -> int:

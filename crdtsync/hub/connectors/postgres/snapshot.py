@@ -11,12 +11,12 @@ from psycopg2 import errors
 from crdtsync.hub.connector import Event, Page, Range, Unavailable
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.postgres import paging
-from crdtsync.hub.connectors.postgres.database import Database, tree_sql
+from crdtsync.hub.connectors.postgres.database import Database, Relation, tree_sql
 from crdtsync.hub.connectors.postgres.horizon import Horizon
 from crdtsync.hub.connectors.postgres.rows import Source, version_at
-from crdtsync.hub.connectors.postgres.shares import share_filter
 from crdtsync.hub.connectors.postgres.visibility import hidden_rows
-from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql import literal, quote
+from crdtsync.hub.connectors.sql.share_filter import Dialect, KeyPart, ShareFilter
 from crdtsync.hub.spec import Flow
 
 PAGE_ROWS = 1000
@@ -26,6 +26,21 @@ ESTIMATE = f"""
 """
 
 Key = dict[str, str | bytes]  # of a row: the columns that order the rows, as `Database.storable` gives their text
+
+# The types of the keys that the server can assign to partitions.
+INTEGERS = ("smallint", "integer", "bigint")
+REGULAR = ("uuid", "date")
+TEXTS = ("text", "character varying", "character", "citext")  # as text, a char(n) loses its padding, as in the hub
+
+SHARE_DIALECT = Dialect(
+    joined=lambda texts: f"({' || '.join(texts)})",
+    matches=lambda text, pattern: f"{text} ~ {literal(pattern)}",
+    without=lambda text, characters: f"translate({text}, {literal(characters)}, '')",
+    integer=lambda digits: f"{digits}::int8",
+    digest=lambda text, digits: (
+        f"('x' || left(encode(sha256(convert_to({text}, 'UTF8')), 'hex'), {digits}))::bit({4 * digits})::int8"
+    ),
+)
 
 
 class Snapshot:
@@ -152,3 +167,16 @@ class Snapshot:
         for event in found if self._source.outbox else ():
             event.id = ""  # an outbox is replayed in full: skipping a row that was streamed would let an older one win
         return found
+
+
+def share_filter(flow: Flow, table: Relation) -> ShareFilter:
+    """How the server finds the rows of one partition of the hub.  Its condition is about a row `t`."""
+    parts = {}
+    for name, column in table.columns.items():
+        type_, value = column.type.partition("(")[0], f"t.{quote(name)}"
+        if type_ in INTEGERS + REGULAR + TEXTS:
+            text = f'{value}::text COLLATE "C"'
+            parts[name] = KeyPart(
+                "integer" if type_ in INTEGERS else "text" if type_ in TEXTS else "regular", value, text
+            )
+    return ShareFilter(flow, parts, SHARE_DIALECT)

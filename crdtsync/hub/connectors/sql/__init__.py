@@ -2,11 +2,12 @@
 
 | modules                                           | job                                                     |
 |---------------------------------------------------|---------------------------------------------------------|
-| `connector`                                       | the base classes of the connectors                      |
+| `connector`, `tables`                             | the base classes of the connectors, and of their tables |
 | `dialect`, `cascade`, `put_back`                  | read whole rows with their cascades, and put them back  |
-| `table_modes`, `ddl`                              | outboxes and history tables; create tables              |
+| `table_modes`, `ddl`, `checks`                    | outboxes and history tables; create tables; `hub check` |
 | `table_sources`, `share_filter`, `log_progress`   | read: rows as events, a partition's rows, the backlog   |
-| `row_owners`, `fences`, `hub_marks`               | write: whose row it is, who may write, the hub's marks  |
+| `row_owners`, `refusals`                          | write: whose row it is, and which rows are refused      |
+| `fences`, `hub_marks`                             | who may write, and the hub's marks                      |
 """
 
 from __future__ import annotations

@@ -39,17 +39,13 @@ class Dialect(ABC):
     indexes_foreign_keys: ClassVar[bool] = False  # by itself
     defers_foreign_keys: ClassVar[bool] = True  # it has DEFERRABLE
     actions: ClassVar[tuple[str, ...]] = ("RESTRICT", "CASCADE", "SET NULL")  # any other becomes NO ACTION
-    table_options: ClassVar[str] = ""
+    table_options = ""  # follows the columns
+    quote = staticmethod(sql.quote)
+    table_name = staticmethod(sql.quote)  # a resource in SQL
 
     @abstractmethod
     def type_of(self, column: Column, table: TableDefinition) -> str:
         """The type that holds all values of a column of any database.  `table` tells which keys the column is in."""
-
-    def quote(self, name: str) -> str:
-        return sql.quote(name)
-
-    def table_name(self, resource: str) -> str:
-        return self.quote(resource)
 
     def create_tables(self, tables: Sequence[TableDefinition]) -> list[str]:
         statements = [self._create_table(table) for table in tables]

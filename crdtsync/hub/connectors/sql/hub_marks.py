@@ -11,6 +11,7 @@ from crdtsync.hub.spec import Flow
 TABLE = "crdtsync_hubs"
 COLUMNS = "hub, system_name, counter"
 MARKS_MAX = 1000  # that are read.  Each hub whose directory was lost leaves one behind
+SELECT = f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}"
 
 
 def is_empty(system: str, flows: Sequence[Flow], marks: Sequence[Mark], has_rows: Callable[[str], bool]) -> bool:

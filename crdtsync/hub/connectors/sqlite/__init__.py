@@ -12,7 +12,6 @@
 | `installation.py` | renews the triggers after a migration, and notes what they missed   |
 | `follower.py`     | the stream                                                          |
 | `scanning.py`     | scans, and checksums of ranges                                      |
-| `shares.py`       | selects the rows of one partition of the hub                        |
 | `writer.py`       | upserts                                                             |
 | `renames.py`      | changes keys in place                                               |
 | `ids.py`          | local ids, and the ids that SQLite hands out again                  |
@@ -25,11 +24,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from crdtsync.hub.connector import Page, Problem, Range, Result, Unavailable, Write
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
+from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.sql.connector import SqlConnector
 from crdtsync.hub.connectors.sql.fences import Fence
 from crdtsync.hub.connectors.sql.refusals import Refused, Results, results_of
@@ -43,12 +43,22 @@ from crdtsync.hub.connectors.sqlite.identity import FileIdentity
 from crdtsync.hub.connectors.sqlite.ids import SQLiteNumbering
 from crdtsync.hub.connectors.sqlite.renames import Renamer
 from crdtsync.hub.connectors.sqlite.scanning import Scanner
-from crdtsync.hub.connectors.sqlite.settings import Settings
 from crdtsync.hub.connectors.sqlite.whole_rows import SQLiteRows
 from crdtsync.hub.connectors.sqlite.write_stamps import WriteStamps
 from crdtsync.hub.connectors.sqlite.writer import Writer, attempt
 from crdtsync.hub.kit.identities import Identity, Mark
-from crdtsync.hub.spec import Flow, System
+from crdtsync.hub.kit.units import Seconds
+from crdtsync.hub.spec import Flow, System, Table
+
+
+class Settings(Table, kw_only=True):
+    path: Annotated[str, about("The database file, relative to the hub file. Only `table_like` creates it.")]
+    timeout: Annotated[Seconds, about("How long to wait for another writer's lock.")] = Seconds(10)
+    check_interval: Annotated[Seconds, about("How often to look whether the file has changed.")] = Seconds(0.01)
+
+    def __post_init__(self) -> None:
+        if not self.path or self.path == ":memory:":
+            raise ValueError("`path` must name a database file")
 
 
 class SQLite(SqlConnector):

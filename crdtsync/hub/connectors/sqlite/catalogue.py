@@ -13,7 +13,7 @@ from crdtsync.hub.connectors.sql import ddl, quote
 from crdtsync.hub.connectors.sqlite import fitting
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.connectors.sqlite.layout import ROW_ID, Layout, address_of, foreign_keys_of, layout_of
-from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Column, ColumnKind, TableDefinition
+from crdtsync.hub.kit.catalogue import OWN_PREFIXES, Catalogue, Column, ColumnKind, TableDefinition
 
 EXACT_DIGITS = 15  # SQLite turns a decimal into a float, which keeps so many
 # The first pattern that occurs in a declared type gives its kind.
@@ -66,7 +66,7 @@ class SQLiteDialect(ddl.Dialect):
         return TYPES.get(column.kind, "TEXT")
 
 
-class SQLiteCatalogue:
+class SQLiteCatalogue(Catalogue):
     """A file that does not exist has no tables."""
 
     def __init__(self, database: Database) -> None:

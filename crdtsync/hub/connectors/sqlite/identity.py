@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Sequence
 
 from crdtsync.hub.connectors.sql import hub_marks
-from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, MARKS_MAX, TABLE
+from crdtsync.hub.connectors.sql.hub_marks import COLUMNS, TABLE
 from crdtsync.hub.connectors.sqlite.database import Database, Transaction
 from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.spec import Flow
@@ -63,7 +63,7 @@ class FileIdentity:
 
 def _marks(db: Transaction) -> list[Mark]:
     try:
-        return [Mark(*row) for row in db.rows(f"SELECT {COLUMNS} FROM {TABLE} ORDER BY counter DESC LIMIT {MARKS_MAX}")]
+        return [Mark(*row) for row in db.rows(hub_marks.SELECT)]
     except sqlite3.OperationalError as error:
         if not str(error).startswith("no such table"):
             raise

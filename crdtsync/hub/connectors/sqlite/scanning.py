@@ -11,12 +11,15 @@ from xxhash import xxh3_128_hexdigest
 from crdtsync.hub.connector import Event, Page, Range
 from crdtsync.hub.connectors import sql
 from crdtsync.hub.connectors.sql import quote, quoted
+from crdtsync.hub.connectors.sql.share_filter import ALL_ROWS, condition_on, integer_hash, plain_key_columns
 from crdtsync.hub.connectors.sqlite import values
 from crdtsync.hub.connectors.sqlite.change_table import ChangeTable
-from crdtsync.hub.connectors.sqlite.database import Row
-from crdtsync.hub.connectors.sqlite.layout import layout_of
-from crdtsync.hub.connectors.sqlite.shares import share_condition
+from crdtsync.hub.connectors.sqlite.database import Row, Transaction
+from crdtsync.hub.connectors.sqlite.layout import Layout, layout_of
+from crdtsync.hub.kit.shares import partition_of
+from crdtsync.hub.kit.spelling import joined_key
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.store.state import KEY_BYTES_MAX
 
 Order = Mapping[str, str]  # columns, each with its collation or an empty string
 # The values of those columns in one row.  Text that is not UTF-8 is a list of its bytes, since it sorts before a blob.
@@ -83,3 +86,29 @@ def _collated(terms: list[str], order: Order) -> str:
 def _place(order: Order, row: Row) -> Place:
     pairs = (row[2 * number : 2 * number + 2] for number in range(len(order)))
     return [[value] if is_text and isinstance(value, bytes) else value for value, is_text in pairs]
+
+
+def share_condition(db: Transaction, flow: Flow, layout: Layout) -> str:
+    """SQL that is false only for rows of other partitions.  It calls `partition_of`, and only in this transaction."""
+    share, names = flow.own_keys, plain_key_columns(flow)
+    if share is None or not names or any(name in layout.kinds for name in names):
+        return ALL_ROWS
+    encoding = db.one("PRAGMA encoding")
+
+    def partition(*texts: bytes) -> int | None:
+        """None if the hub may not be able to read the key.  Text comes as bytes, since it need not be valid."""
+        try:
+            parts = [text.decode(encoding) for text in texts]
+        except UnicodeError:
+            return None
+        key = joined_key(parts)
+        is_readable = all(parts) and "\0" not in key and len(key.encode()) <= KEY_BYTES_MAX
+        return partition_of(key, share.partitions) if is_readable else None
+
+    db.connection.create_function("crdtsync_partition", len(names), partition, deterministic=True)
+    columns = [quote(name) for name in names]
+    cases = [f"WHEN typeof({columns[0]}) = 'integer' THEN {integer_hash(columns[0])}"] if len(columns) == 1 else []
+    are_known = " AND ".join(f"typeof({column}) IN ('integer', 'text')" for column in columns)
+    arguments = ", ".join(f"CAST({column} AS BLOB)" for column in columns)
+    cases.append(f"WHEN {are_known} THEN crdtsync_partition({arguments})")
+    return condition_on(f"CASE {' '.join(cases)} END", share)
