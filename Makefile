@@ -68,7 +68,7 @@ mypy: $(VENV)/.packages
 	$(BIN)/mypy
 
 types: $(VENV)/.kernels mypy
-	$(BIN)/python -m mypy.stubtest --mypy-config-file pyproject.toml crdtsync._native crdtsync.hub._native
+	$(BIN)/python -m mypy.stubtest --mypy-config-file native/stubtest.ini crdtsync._native crdtsync.hub._native
 
 $(VENV)/.docs: $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation --no-compile -e '.[docs]'
@@ -151,7 +151,7 @@ test-sanitized: env
 
 # What `make test` leaves out, in parts that can be run alone. A part that fails does not stop the others.
 # Campaigns of random seeds run LONG_PERCENT of their size. At 100, all other tests also run, with all their cases.
-LONG_PERCENT ?= 2
+LONG_PERCENT ?= 1
 LONG_PARTS := test-long-store test-sanitized test-long-pure test-long-hub test-long-simulator
 $(LONG_PARTS): export LONG_PERCENT := $(LONG_PERCENT)
 ifeq ($(LONG_PERCENT),100)

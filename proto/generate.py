@@ -29,8 +29,9 @@ def generator_python() -> Path:
     python = ENVIRONMENT / "bin" / "python"
     stamp = ENVIRONMENT / "generator.txt"
     if not (python.exists() and stamp.exists() and stamp.read_text() == GENERATOR):
-        venv.create(ENVIRONMENT, clear=True, with_pip=True)
-        subprocess.run([python, "-m", "pip", "install", "--quiet", GENERATOR], check=True)
+        venv.create(ENVIRONMENT, clear=True)
+        pip = [sys.executable, "-m", "pip", "--python", str(python), "--disable-pip-version-check"]
+        subprocess.run([*pip, "install", "--quiet", "--no-compile", GENERATOR], check=True)
         stamp.write_text(GENERATOR)
     return python
 
