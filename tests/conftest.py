@@ -15,6 +15,8 @@ from crdtsync import kernels
 from tests.dialer import FakeDialer
 from tests.lengths import cases
 
+pytest.register_assert_rewrite("crdtsync.testing.connectors")
+
 # No Hypothesis deadlines, because test machines are often under other load.
 hypothesis.settings.register_profile("crdtsync", deadline=None, max_examples=cases(100))
 hypothesis.settings.load_profile("crdtsync")
