@@ -6,7 +6,9 @@ with NO_COLOR or without a terminal.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
+import gc
 import io
 import os
 import signal
@@ -141,6 +143,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. `arguments` defaults to the process's arguments."""
     if arguments is None:
         ensure_utf8_mode()
+        atexit.register(gc.freeze)  # collecting the modules at exit takes a sixth of a short command's time
     _fill_closed_streams()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
