@@ -209,7 +209,7 @@ def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:
         replica.bucket.flag("first").enable()
         with replica.kernels():
             replica.bucket.update_many({f"k{number}": record for number in range(fields // len(record))})
-        disks.append(disk.files)
+        disks.append({name: disk.read(name) for name in disk.list()})
     assert disks[0] == disks[1]
 
 

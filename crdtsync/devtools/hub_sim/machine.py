@@ -6,13 +6,12 @@ background work is not logged and retried, but ends the run.
 
 from __future__ import annotations
 
-import mmap
 import os
 import queue
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from crdtsync.config import Config
 from crdtsync.devtools.hub_sim.virtual import VirtualTime
@@ -24,7 +23,7 @@ from crdtsync.node.maintenance import ROUND_MIN, Alarm, Job, Maintenance
 from crdtsync.storage.background import MAINTAIN
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
-from crdtsync.storage.wal.disk import MemoryDisk, MemorySegment, Segment
+from crdtsync.storage.wal.disk import MemoryDisk
 
 if TYPE_CHECKING:
     from crdtsync.node.replica import Replica
@@ -44,12 +43,6 @@ class SimulatedDisk(MemoryDisk):
     def __init__(self) -> None:
         super().__init__()
         self.table = MemoryMap()
-
-    def create(self, name: str, size: int, head: bytes = b"") -> Segment:
-        """Mapped memory costs nothing until it is written, while zeroing a segment would take most of an open."""
-        content = self.files[name] = cast("bytearray", mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE))
-        content[: len(head)] = head
-        return MemorySegment(name, content)
 
 
 class SimulatedMachine(Machine):

@@ -7,6 +7,7 @@ syncs, errors, no space) can replace the real ones in `mmap_disk.py`.
 from __future__ import annotations
 
 import errno
+import mmap
 from itertools import chain
 from traceback import walk_tb
 from types import FrameType
@@ -15,6 +16,7 @@ from typing import Protocol
 from crdtsync.errors import DiskFull
 
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
+MAPPED_BYTES_MIN = 1 << 22  # of an in-memory segment; smaller ones are quick to fill with zeros
 
 
 class Segment(Protocol):
@@ -68,7 +70,7 @@ class Disk(Protocol):
 class MemorySegment:
     """A segment of a MemoryDisk."""
 
-    def __init__(self, name: str, content: bytearray) -> None:
+    def __init__(self, name: str, content: bytearray | mmap.mmap) -> None:
         self.name, self.size, self.memory = name, len(content), content
 
     def write(self, offset: int, data: bytes) -> None:
@@ -86,14 +88,16 @@ class MemoryDisk:
 
     def __init__(self, capacity: int = 1 << 62) -> None:
         self.capacity = capacity
-        self.files: dict[str, bytearray] = {}
+        self.files: dict[str, bytearray | mmap.mmap] = {}
 
     def list(self) -> list[str]:
         return sorted(self.files)
 
     def create(self, name: str, size: int, head: bytes = b"") -> Segment:
         self._room(size)
-        content = self.files[name] = bytearray(size)
+        # Mapped memory costs nothing until it is written, while zeroing a segment would take most of an open.
+        content = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) if size >= MAPPED_BYTES_MIN else bytearray(size)
+        self.files[name] = content
         content[: len(head)] = head
         return MemorySegment(name, content)
 
