@@ -35,7 +35,7 @@ class KeyChanges:
     """Of one flow."""
 
     def __init__(self, route: Route, routes: Sequence[Route]) -> None:
-        """`routes` are those of all flows."""
+        """`routes` are those of its entity."""
         self._route, self._entity, self._renamer = route, route.flow.entity, Renamer(route, routes)
 
     def rename(self, work: Work, reading: Reading, record_key: str, key: str) -> Located | None:

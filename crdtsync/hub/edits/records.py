@@ -33,7 +33,7 @@ class RecordReader:
     """Reads the records of one flow."""
 
     def __init__(self, route: Route, routes: Sequence[Route], validator: Validator, filter: Filter) -> None:
-        """`routes` are those of all flows."""
+        """`routes` are those of its entity."""
         self._route, self._flow, self._validator = route, route.flow, validator
         self._fields = route.mapper.fields
         self._filter, self._overlaps, self._restores = filter, Overlaps(route), Restores(route)
@@ -43,10 +43,8 @@ class RecordReader:
         self._sums = [name for name, policy in route.rules.policies.items() if policy == "sum" and route.two_way]
         self._written_counts = _written_fields(route, routes, "ledger")
         self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
-        flows = [each.flow for each in routes if each.flow.entity == route.flow.entity]
-        rivals = (each for each in routes if each.flow.inbound and each.flow.entity == route.flow.entity)
-        self._has_coarse_rival = any(each.rules.history for each in rivals)  # as a shop with its whole seconds is
-        self._merges_each_event = any(flow.deliver == "changes" for flow in flows)
+        self._has_coarse_rival = any(each.flow.inbound and each.rules.history for each in routes)  # such as a shop
+        self._merges_each_event = any(each.flow.deliver == "changes" for each in routes)
 
     def take(self, work: Work, reading: Reading) -> Finding:
         """Raises Invalid, and has then changed no link, except by a rename.  It may commit the unit of work."""

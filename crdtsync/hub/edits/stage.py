@@ -16,9 +16,9 @@ from crdtsync.hub.records.work import EntityWork, Work
 from crdtsync.hub.spec import HubConfig
 
 
-def reader_for(config: HubConfig, route: Route, routes: Sequence[Route]) -> Reader:
-    """`routes` are those of all flows."""
+def reader_for(config: HubConfig, route: Route, all_routes: Mapping[str, Route]) -> Reader:
     flow = route.flow
+    routes = [all_routes[each.name] for each in config.flows_about(flow.entity)]
     if (reader := config.extension.reader(config, route, routes)) is not None:
         return reader
     with closing(new_connector(config, flow.system)) as connector:

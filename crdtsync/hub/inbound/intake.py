@@ -5,13 +5,13 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Collection
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
 from crdtsync.hub.commit.batches import REFUSED
 from crdtsync.hub.connector import Event
-from crdtsync.hub.core.pages import EXTREME, Arrival, Origin
+from crdtsync.hub.core.pages import EXTREME, Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.edits.slow_reads import SlowReads
 from crdtsync.hub.edits.stage import find_edits, reader_for
@@ -25,9 +25,6 @@ from crdtsync.hub.mapping.stage import FlowMapping, map_page
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import REREADS
-
-if TYPE_CHECKING:
-    from crdtsync.hub.tracing.inbound import PageSpans
 
 EVENTS_AT_ONCE = 1000  # under the pipeline's lock
 
@@ -45,8 +42,7 @@ class Intake:
         self.gaps, self.slow_reads = Gaps(config, store, pipeline.lock, self.routes, verified), SlowReads()
         self.filling: set[str] = set()  # see `Origin.filling`
         self.request_poll: Callable[[], None] = lambda: None  # called when a document has to be read again
-        all_routes = list(pipeline.routes.values())
-        self._readers = {route.flow.name: reader_for(config, route, all_routes) for route in self.routes}
+        self._readers = {route.flow.name: reader_for(config, route, pipeline.routes) for route in self.routes}
         self._page_reader = config.extension.page_reader(config, self.routes, self._readers)
         self._mappings = [
             FlowMapping(each.mapper) for each in self.routes if each.flow.name not in self._page_reader.flows
@@ -82,7 +78,8 @@ class Intake:
                 rest = events[taken.events :]
                 seen_ids = self._reporter.event_log.seen(self._system, [event.id for event in rest if event.id])
                 arrivals = arrivals_of(rest, origin, page_id, seen_ids, taken.events)
-                traced = self._start_spans(spans, origin, arrivals)
+                tracing = None if origin.baseline else pipeline.spans  # its spans end once the page is stored
+                traced = spans.enter_context(tracing.page(self._system, arrivals)) if tracing else None
                 readings = map_page(arrivals, mappings)
                 findings = self._page_reader.finish(work, arrivals, find_edits(readings, self._readers, work))
                 summaries = summarise(arrivals, findings)
@@ -102,14 +99,6 @@ class Intake:
         for record in (each for records in work.entities.values() for each in records.expanded.values()):
             if record.merged.erased and work.state.rows.get(state.LARGE + record.entity):
                 queues.put(work.state, queues.MERGE, {"entity": "", "pieces": record.name})  # older hubs ignore it
-
-    def _start_spans(self, spans: ExitStack, origin: Origin, arrivals: list[Arrival]) -> PageSpans | None:
-        """While tracing is on.  They end with `spans`, once the page is stored."""
-        if self._pipeline.spans is None or origin.baseline:
-            return None
-        page = self._pipeline.spans.page(self._system, arrivals)
-        spans.enter_context(page)
-        return page
 
     def _apply_one_by_one(self, events: list[Event], origin: Origin) -> None:
         """Find the events whose records the store refuses or that have extreme values, and quarantine those."""

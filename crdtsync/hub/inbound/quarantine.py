@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from contextlib import closing
 
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.core.pages import EXTREME, Arrival, Finding, Invalid
@@ -40,10 +39,8 @@ class Quarantine:
         self._counted_at = 0.0
         self._minute = self._warnings = 0
         # The dry runs whose events no backfill would make up for.
-        self._dry_runs = [flow for flow in config.flows_of(system) if flow.inbound and flow.dry_run]
-        if self._dry_runs:
-            with closing(new_connector(config, system)) as connector:
-                self._dry_runs = [flow for flow in self._dry_runs if not (flow.backfill and connector.can("scan"))]
+        dry_runs = (route.flow for route in routes if route.flow.dry_run)
+        self._dry_runs = [flow for flow in dry_runs if not (flow.backfill and connector_can(config, system, "scan"))]
 
     def check_room(self) -> None:
         """Raises Unavailable while the quarantine is full.  The system's events then wait where they are."""

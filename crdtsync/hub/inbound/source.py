@@ -116,13 +116,6 @@ class Source:
             self.gaps.screen(events), Origin("poll", self._clock.time(), self._reader_of(flow).flow.name)
         )
 
-    def catch_up(self, flow: Flow, waiting: Worker) -> Steps[None]:
-        """Return after a complete poll that began after this call, if polls bring movements of the flow's entity."""
-        if self.polls_orders(flow):
-            yield from self._poller.await_poll(
-                self.workers["poll"], waiting, "Stock is corrected only after reading the orders"
-            )
-
     def orders_read_until(self, flow: Flow) -> float:
         """The time before which every order that has changed one of the flow's levels has been read."""
         until = self._poller.began_at if self.polls_orders(flow) else self._clock.time()
@@ -132,9 +125,8 @@ class Source:
 
     def read_orders_until(self, flow: Flow, moment: float) -> None:
         """Ask for a poll if one would bring `orders_read_until` to this time.  Levels that wait share their polls."""
-        if self.polls_orders(flow) and self._clock.time() >= max(
-            moment + self._lag, self._poller.began_at + self._lag / 10
-        ):
+        due = max(moment + self._lag, self._poller.began_at + self._lag / 10)
+        if self.polls_orders(flow) and self._clock.time() >= due:
             self._poller.request()
 
     def polls_orders(self, flow: Flow) -> bool:
@@ -155,10 +147,10 @@ class Source:
         """Whether the stream, if there is one, has brought every change from before a time."""
         return "stream" not in self.workers or self._pages.read_until >= moment
 
-    def poll(self, waiting: Worker) -> Steps[None]:
+    def poll(self, waiting: Worker, purpose: str = "The system cannot be polled") -> Steps[None]:
         """Return after a complete poll that began after this call, if the system is polled."""
         if "poll" in self.workers:
-            yield from self._poller.await_poll(self.workers["poll"], waiting, "The system cannot be polled")
+            yield from self._poller.await_poll(self.workers["poll"], waiting, purpose)
 
     def take_verified(self, flow: Flow, events: list[Event]) -> None:
         """As a baseline, a record that the hub has never seen cannot revive a deleted one, or override real edits.

@@ -26,21 +26,22 @@ class Recorder:
     def __init__(self, store: State, stats: Stats) -> None:
         self._clock = store.clock
         self._logs, self._stats, self._lock = store.logs, stats, threading.Lock()
-        self._key, self._minute = "", -1
+        self._key, self._minute, self._updates = "", -1, 0
         self._before = self._stored = Totals()  # at the start of the row, and at its last write
 
     def record(self, now: float | None = None) -> None:
         minute = int((self._clock.time() if now is None else now) // 60)
         with self._lock:
+            if (updates := self._stats.updates) == self._updates:
+                return
             totals = self._stats.totals()
             totals.webhooks.clear()
-            if totals == self._stored:
-                return
-            if minute != self._minute:
-                self._key = f"{state.METRICS}{LAST_MINUTE - minute:08x}/{self._clock.unique_id()}"
-                self._minute, self._before = minute, self._stored
-            self._logs.put(self._key, _difference(totals, self._before))
-            self._stored = totals
+            if totals != self._stored:
+                if minute != self._minute:
+                    self._key = f"{state.METRICS}{LAST_MINUTE - minute:08x}/{self._clock.unique_id()}"
+                    self._minute, self._before = minute, self._stored
+                self._logs.put(self._key, _difference(totals, self._before))
+            self._stored, self._updates = totals, updates
 
 
 def _difference(now: Totals, before: Totals) -> list[Any]:

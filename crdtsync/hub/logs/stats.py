@@ -53,10 +53,12 @@ class Stats:
 
     def __init__(self) -> None:
         self._lock, self._totals = threading.Lock(), Totals()
+        self.updates = 0  # of all but the webhooks, so that a reader can tell cheaply that nothing has changed
 
     def count(self, flow: str, direction: str, outcome: str, number: int = 1) -> None:
         with self._lock:
             self._totals.outcomes[flow, direction, outcome] += number
+            self.updates += 1
 
     def sum_of(self, outcomes: Iterable[tuple[str, str, str]]) -> int:
         """Each is a flow, a direction and an outcome."""
@@ -66,6 +68,7 @@ class Stats:
     def conflict(self, entity: str, kind: str) -> None:
         with self._lock:
             self._totals.conflicts[entity, kind] += 1
+            self.updates += 1
 
     def webhook(self, system: str, status: int) -> None:
         with self._lock:
@@ -82,6 +85,7 @@ class Stats:
                 histogram.counts[bucket] += (end - start) * weight
                 start = end
             histogram.total += sum(values[bisect_left(values, 0) :]) * weight
+            self.updates += 1
 
     def totals(self) -> Totals:
         """A copy."""

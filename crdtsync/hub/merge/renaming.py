@@ -36,9 +36,9 @@ class Renamer:
     """Carries out the renames of one system's flow.  Use it in an atomic unit of work that merges nothing."""
 
     def __init__(self, source: Route, routes: Sequence[Route]) -> None:
-        """`routes` are those of all flows."""
+        """`routes` are those of its entity."""
         self._source, self._entity, self._fields = source, source.flow.entity, source.mapper.fields
-        own = [route for route in routes if route.flow.entity == self._entity and not route.flow.movements]
+        own = [route for route in routes if not route.flow.movements]
         self._outbound = [route for route in own if route.flow.outbound]
         self._one_way = [route for route in self._outbound if route.moves_rows and not route.two_way]
         self._linked = {route.link_prefix: route for route in own if route.flow.inbound}

@@ -106,7 +106,7 @@ class Delivery:
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
         self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
-        self._writer = Writer(route, Gate(pipeline, self.worker.context.witnesses, route), self.failures, self.worker)
+        self.writer = Writer(route, Gate(pipeline, self.worker.context.witnesses, route), self.failures, self.worker)
         self._mover: Mover | None = None
         if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
             self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
@@ -232,7 +232,8 @@ class Delivery:
                 source.take_fetched(self.flow, events)
         if plan.catch_up and source.polls_orders(self.flow):
             self._postponed = list(keys), plan
-            raise Postponed("The system has to be polled first.", source.catch_up(self.flow, self.worker))
+            poll = source.poll(self.worker, "Stock is corrected only after reading the orders")
+            raise Postponed("The system has to be polled first.", poll)
 
     def _log_dry_run(self, items: list[Item]) -> None:
         flow = self.flow
@@ -242,9 +243,6 @@ class Delivery:
         self._pipeline.stats.count(flow.name, "out", "dry_run", len(items))
 
     # -- write
-
-    def keep_rate(self, count: int) -> Steps[None]:
-        return self._writer.keep_rate(count)
 
     def traced(
         self, keys: list[str], items: list[Item], attempts: Counter[str], *, force: bool
@@ -258,7 +256,7 @@ class Delivery:
     def send(self, items: list[Item]) -> list[Result]:
         """Raises FlowUnavailable and TransactionRefused."""
         with self._blamed():
-            return self._writer.send(items)
+            return self.writer.send(items)
 
     def unanswered(self, items: list[Item]) -> None:
         self._planner.unanswered([item for item in items if not item.error])

@@ -12,7 +12,7 @@ from crdtsync.hub.gate.gate import WITHHELD
 from crdtsync.hub.links.edit import Snapshot
 from crdtsync.hub.logs import dead_letters
 from crdtsync.hub.mapping.fields import Fields
-from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
@@ -23,7 +23,7 @@ log = logging.getLogger("crdtsync.hub")
 
 class Failures:
     def __init__(self, config: HubConfig, store: State, route: Route) -> None:
-        self._config, self._rows, self._flow, self._fields = config, store.rows, route.flow, route.mapper.fields
+        self._config, self._store, self._flow, self._fields = config, store, route.flow, route.mapper.fields
         self._prefix = state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, "")[:5]
         self.any = next(iter(store.bucket.keys(self._prefix)), None) is not None  # it may have dead letters
         self.may_be_cured = False  # some of them may be `curable`
@@ -37,7 +37,7 @@ class Failures:
     def curable(self) -> Iterator[str]:
         """The keys of the records with such a letter."""
         found, self._additions = False, 0
-        for _, letter in self._rows.items(self._prefix):
+        for _, letter in self._store.rows.items(self._prefix):
             if letter.get("curable") and letter["flow"] == self._flow.name:
                 found = True
                 yield letter["key"]
@@ -45,7 +45,7 @@ class Failures:
 
     def lettered(self) -> list[str]:
         """The keys of the records with a letter of any kind."""
-        letters = self._rows.items(self._prefix) if self.any else ()
+        letters = self._store.rows.items(self._prefix) if self.any else ()
         return [letter["key"] for _, letter in letters if letter["flow"] == self._flow.name]
 
     def note(self, work: Work, item: Item, result: Result, attempts: int) -> None:
@@ -79,10 +79,9 @@ class Failures:
     def scrub(self, message: str, *items: Item) -> str:
         """A system's message without secrets, and without the personal data of the items, which it may quote."""
         if self._flow.pii and self._fields.personal:
-            prefix = state.merged_prefix(self._flow.entity)
-            rows = self._rows.packed(prefix, [item.write.key for item in items])
-            for item, row in zip(items, rows, strict=True):
-                for values in (item.values, read_published(row).values):
+            records = load_published(self._store, self._flow.entity, [item.write.key for item in items])
+            for item, record in zip(items, records, strict=True):
+                for values in (item.values, record.values):
                     for text in _personal_texts(self._fields, values):
                         message = message.replace(text, "***")
         return self._config.redact(message)[:2000]

@@ -13,11 +13,10 @@ import math
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from functools import partial
 
 from crdtsync import errors
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import why_writes_wait
@@ -71,8 +70,7 @@ class OutboundFlows:
         self._ordered: list[Delivery] = []
         self.deliveries: dict[str, Delivery] = {}
         self.workers: list[Worker] = []
-        with closing(new_connector(pipeline.config, system)) as connector:
-            has_transactions = connector.can("transaction")
+        has_transactions = connector_can(pipeline.config, system, "transaction")
         groups: dict[object, list[Delivery]] = defaultdict(list)
         joint = {flow.name for flow in joint_flows(pipeline.config, system)}
         for flow in (flow for flow in pipeline.config.flows_of(system) if flow.outbound):

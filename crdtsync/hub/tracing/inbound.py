@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from typing import Self
 
 from opentelemetry.trace import Span, SpanKind
 
@@ -106,8 +107,8 @@ class PageSpans:
             arrival.trace = context_of(span)
             self._spans.append(span)
 
-    def __enter__(self) -> None:
-        pass
+    def __enter__(self) -> Self:
+        return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         for span in self._spans:

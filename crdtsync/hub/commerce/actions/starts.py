@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import closing
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from crdtsync.hub.commerce.shops import is_action, sources_of
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
@@ -68,12 +67,8 @@ def start_of(store: State, flow: Flow) -> Start:
 
 def scanned_sources(config: HubConfig, routes: Mapping[str, Route], flow: Flow) -> list[Route]:
     """The flows whose backfills find the old records of a flow of actions."""
-    found = []
-    for source in sources_of(config, flow):
-        with closing(new_connector(config, source.system)) as connector:
-            if source.backfill and connector.can("scan"):
-                found.append(routes[source.name])
-    return found
+    sources = (source for source in sources_of(config, flow) if source.backfill)
+    return [routes[source.name] for source in sources if connector_can(config, source.system, "scan")]
 
 
 def sources_about(config: HubConfig, routes: Mapping[str, Route], flow: Flow) -> list[Route]:

@@ -61,6 +61,11 @@ class People:
         row = self._rows.get(f"{self._prefix}k/{key}")
         return None if row is None else Person(*row)
 
+    def id_in(self, shop: str, key: str) -> str:
+        """A record's account in a shop, or ""."""
+        person = self.person(key)
+        return person.ids.get(shop, "") if person else ""
+
     def holder(self, mark: str) -> str | None:
         """The record that has these values in some system."""
         key: str | None = self._rows.get(f"{self._prefix}m/{mark}") if mark else None

@@ -41,10 +41,6 @@ class Customers:
     def _new_key(self, who: Identity) -> str:
         return self._people.unused_key(self._mapper.new_key(who) or "", who.mark)
 
-    def _id_of(self, key: str) -> str:
-        person = self._people.person(key)
-        return person.ids.get(self._shop, "") if person else ""
-
     def meet_account(self, work: Work, arrival: Arrival) -> bool:
         """Returns whether to read the event.  It may be about an account that the customer has replaced."""
         event, who = arrival.event, self._mapper.identity(arrival.event.data)
@@ -52,12 +48,12 @@ class Customers:
             return True
         with deciding:
             key = self._people.account(self._shop, who.id)
-            is_present = key is not None and self._id_of(key) == who.id
+            is_present = key is not None and self._people.id_in(self._shop, key) == who.id
             if event.deleted or event.erase:
                 return is_present or event.erase or key is None
             if key is None or not is_present:
                 key = self._holder(work, who.mark) or self._new_key(who)
-                if _is_later(self._id_of(key), who.id):
+                if _is_later(self._people.id_in(self._shop, key), who.id):
                     return False
             if not self._merged(work, key).erased:
                 self._people.note(key, self._shop, who.mark, id=who.id, is_own=True)
@@ -90,7 +86,7 @@ class Customers:
         """An order can have another person's address than its account has.  So the account's own event decides."""
         if self._people.person(key) is None or self._people.account(self._shop, who.id) is not None:
             return True
-        return not (self._reads_accounts or self._id_of(key))
+        return not (self._reads_accounts or self._people.id_in(self._shop, key))
 
 
 def _is_later(id: str, other: str) -> bool:

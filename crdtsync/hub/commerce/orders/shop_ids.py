@@ -75,15 +75,11 @@ class CustomerMapper(ElementMapper):
     def transforms_out(self) -> bool:
         return True
 
-    def _id_of(self, key: str) -> str:
-        person = self.people.person(key)
-        return person.ids.get(self.flow.system, "") if person else ""
-
     def _mark_of(self, record: Mapping[str, Any]) -> str:
         return self.people.mark_of_sealed(record.get(name) for name in self._match)
 
     def key_data(self, key: str) -> dict[str, Any]:
-        return {"id": id} if (id := self._id_of(key)) else {}
+        return {"id": id} if (id := self.people.id_in(self.flow.system, key)) else {}
 
     def write(self, values: dict[str, Any], record: Mapping[str, Any]) -> dict[str, Any] | None:
         """A guest gets no account, and neither does a customer whom no shop could tell from others."""
@@ -93,10 +89,10 @@ class CustomerMapper(ElementMapper):
 
     def write_record(self, key: str, values: dict[str, Any], record: Mapping[str, Any]) -> dict[str, Any] | None:
         """The values are noted first, since the webhook of a creation can arrive before its answer."""
-        person, mark = self.people.person(key), self._mark_of(record)
-        if (person and person.is_guest) or not (mark or self._id_of(key)):
+        person, id, mark = self.people.person(key), self.people.id_in(self.flow.system, key), self._mark_of(record)
+        if (person and person.is_guest) or not (mark or id):
             return None
-        if not self._id_of(key) and (holder := self.people.holder(mark)) not in (None, key):
+        if not id and (holder := self.people.holder(mark)) not in (None, key):
             raise Invalid(
                 f"{self.flow.entity}:{holder} has the same {' and '.join(self._match)}, and the shop would take both "
                 "for one customer. Change or delete one of them."

@@ -25,7 +25,7 @@ log = logging.getLogger("crdtsync.hub")
 
 class CountReader:
     def __init__(self, route: Route, routes: Sequence[Route], spec: Movements) -> None:
-        """`routes` are those of all flows."""
+        """`routes` are those of its entity."""
         self._route, self._flow, self._spec = route, route.flow, spec
         self._documents = DocumentReader(spec, route.mapper)
         self._records = LineRecords(route, routes, [spec.field])

@@ -15,9 +15,9 @@ class LineLocations:
     """For one flow of movements."""
 
     def __init__(self, flow: Flow, spec: Movements, flows: Sequence[Flow]) -> None:
-        """`flows` are all of the file."""
+        """`flows` are those of its entity."""
         self._field, self.all = spec.field, flow.fields[spec.field].locations
-        products = [f for f in flows if (f.system, f.entity) == (flow.system, flow.entity) and not f.movements]
+        products = [f for f in flows if f.system == flow.system and not f.movements]
         mirrored = {
             path[-1]: location
             for location in self.all

@@ -20,12 +20,11 @@ class LineRecords:
     """For one flow of movements."""
 
     def __init__(self, route: Route, routes: Sequence[Route], levels: Sequence[str]) -> None:
-        """`routes` are those of all flows.  A system holds a record's stock if it has one of the fields `levels`."""
-        flow = route.flow
-        same = [each for each in routes if (each.flow.system, each.flow.entity) == (flow.system, flow.entity)]
+        """`routes` are those of its entity.  A system holds a record's stock if it has one of the fields `levels`."""
+        same = [each for each in routes if each.flow.system == route.flow.system]
         self._products = [each for each in same if not each.flow.movements]  # how the system has the records
         self._readers = [each for each in self._products if each.flow.inbound]
-        self._entity, self._levels = flow.entity, levels
+        self._entity, self._levels = route.flow.entity, levels
 
     def named(self, work: Work, name: str, when: Time) -> str:
         """The present key of the record that the system meant by a key at some time."""

@@ -54,15 +54,13 @@ class _Revision(NamedTuple):
 
 class MovementReader:
     def __init__(self, route: Route, routes: Sequence[Route], spec: Movements, fold_after: float) -> None:
-        """`routes` are those of all flows."""
+        """`routes` are those of its entity."""
         self._route, self._flow, self._spec, self._fold_after = route, route.flow, spec, fold_after
         self._is_trashed = expressions.predicate(spec.trashed) if spec.trashed else lambda _: False
         self._documents = DocumentReader(spec, route.mapper)
         self._locations = locations = LineLocations(route.flow, spec, [each.flow for each in routes])
         self._records = LineRecords(route, routes, [spec.field, *map(locations.ledger, locations.all)])
-        own = (
-            each for each in routes if (each.flow.system, each.flow.entity) == (route.flow.system, route.flow.entity)
-        )
+        own = (each for each in routes if each.flow.system == route.flow.system)
         self._accounts = [(each, Accounts(each)) for each in own if each.offers and each.flow.inbound]
 
     def take(self, work: Work, reading: Reading) -> Finding:

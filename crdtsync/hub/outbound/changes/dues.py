@@ -26,7 +26,7 @@ from crdtsync.hub.outbound.dues import Due, Requests
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.weights import LARGE_BYTES_MAX
 from crdtsync.hub.records.merged import VERSION_STEP
-from crdtsync.hub.records.stored import read_published
+from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.pieces import Reference
 from crdtsync.hub.tasks.feeds import Changes
@@ -173,17 +173,15 @@ class DueChanges:
 
     def _requested_steps(self) -> Iterator[Step]:
         replayed = [_decode_step(entry["change"]) for _, entry in self._requests if "change" in entry]
-        yield from (step for step in replayed if step.kind == "erase" or not self._is_erased(step.key))
+        records = load_published(self._store, self._flow.entity, [step.key for step in replayed])
+        yield from (step for step, now in zip(replayed, records, strict=True) if step.kind == "erase" or not now.erased)
         for name, entry in self._requests:
             yield from self._snapshots(entry["keys"], state.short_digest(name)[:6])
-
-    def _is_erased(self, key: str) -> bool:
-        return read_published(self._store.rows.packed(state.merged_prefix(self._flow.entity), [key])[0]).erased
 
     def _snapshots(self, keys: list[str], request: str) -> Iterator[Step]:
         """The records as they are.  One that has just changed again is put off, or it would overtake that change."""
         assert self._reader is not None
-        records = list(map(read_published, self._store.rows.packed(state.merged_prefix(self._flow.entity), keys)))
+        records = load_published(self._store, self._flow.entity, keys)
         changing = self._reader.unread_keys() if keys else set()
         if later := [key for key in keys if key in changing]:
             queues.put(self._store, queues.outbox(self._flow.name), {"keys": later}, len(later))
