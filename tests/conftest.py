@@ -45,7 +45,7 @@ def no_outside_dials(fake_dialer: FakeDialer) -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def root_logger() -> Iterator[logging.Logger]:
-    """Undoes what a command that runs in the test's process does to the log, so that later tests capture only their own."""
+    """Undoes what a command that runs in the test's process does to the log, so that later tests do not see it."""
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
     yield root
