@@ -48,6 +48,7 @@ MOVED = {
     "hub.ids.customers": "hub.commerce.customers.pairing",
     "hub.inbound.collected": "hub.inbound.streams",
     "hub.inbound.customers": "hub.commerce.customers.recognition",
+    "hub.inbound.deletions": "hub.inbound.rereads",
     "hub.inbound.documents": "hub.commerce.orders.stage",
     "hub.json_null": "hub.kit.json_null",
     "hub.jsontext": "hub.kit.jsontext",

@@ -78,7 +78,7 @@ def traits_of(config: HubConfig, flow: Flow) -> Traits:
 
 
 def reader_for(config: HubConfig, route: Route, routes: Sequence[Route]) -> Reader | None:
-    """`routes` are those of all flows."""
+    """`routes` are those of its entity."""
     if (spec := route.flow.movements) is None:
         return None
     if spec.count:

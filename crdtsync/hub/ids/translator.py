@@ -17,14 +17,17 @@ from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.ids.tables import Tables
 from crdtsync.hub.ids.writing import Writer
-from crdtsync.hub.kit.catalogue import Catalogue
-from crdtsync.hub.kit.identities import Identity, Mark
 from crdtsync.hub.kit.terms import current_term
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store.state import State
 
 PAGES_AT_ONCE = 100  # of a cascade, whose ids are looked up together
+# What the wrapper takes from the connector as it is.  A pair outlasts its row, so `put_back` restores the same record.
+UNTRANSLATED = (
+    "can", "has_json_null", "lists_records", "proves_absence", "data_epoch", "identity", "leave_mark", "catalogue",
+    "put_back", "part_of", "count", "close",
+)  # fmt: skip
 
 
 def connect(
@@ -53,31 +56,7 @@ class Translator(Connector):
         self._matchers = config.extension.row_matchers(config, store) if matches_rows else {}
         self._in_transaction = self._is_locked = False
         self._unusable: dict[str, Unavailable] = {}  # by entity, why its table is not ready for this transaction
-        vars(self)["has_json_null"] = inner.has_json_null  # which differs between databases, unlike the two above
-
-    def can(self, method: str) -> bool:
-        return self._inner.can(method)
-
-    def lists_records(self, flow: Flow) -> bool:
-        return self._inner.lists_records(flow)
-
-    def proves_absence(self, flow: Flow) -> bool:
-        return self._inner.proves_absence(flow)
-
-    def data_epoch(self, flow: Flow) -> str:
-        return self._inner.data_epoch(flow)
-
-    def identity(self) -> Identity:
-        return self._inner.identity()
-
-    def leave_mark(self, mark: Mark) -> bool:
-        return self._inner.leave_mark(mark)
-
-    def catalogue(self) -> Catalogue:
-        return self._inner.catalogue()
-
-    def close(self) -> None:
-        self._inner.close()
+        vars(self).update({name: getattr(inner, name) for name in UNTRANSLATED})
 
     def _translates(self, flow: Flow) -> bool:
         return flow.resource in self._tables.columns and holds_rows(self._config, flow)
@@ -199,16 +178,6 @@ class Translator(Connector):
                 known = ((place, key, ids.get(str(key[column]))) for place, key in keys.items())
                 keys = {place: key | {column: str(id)} for place, key, id in known if id is not None}
         return {place: dataclasses.replace(writes[place], key_data=key) for place, key in keys.items()}
-
-    def put_back(self, flow: Flow, contents: Sequence[Any]) -> list[Result]:
-        """A pair outlasts its row, so a row that returns is the same record."""
-        return self._inner.put_back(flow, contents)
-
-    def part_of(self, content: Any, names: Sequence[str], *, if_blank: bool) -> Any:
-        return self._inner.part_of(content, names, if_blank=if_blank)
-
-    def count(self, flow: Flow, at_most: int) -> int:
-        return self._inner.count(flow, at_most)
 
     # -- writing
 

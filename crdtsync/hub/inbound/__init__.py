@@ -7,7 +7,6 @@
 | `backfills`  | reads all records of a flow                                         |
 | `webhooks`   | answers webhooks, once their events are in the system's inbox       |
 | `inbox`      | takes events and requests from the inbox                            |
-| `deletions`  | confirms a webhook's deletions by a read                            |
 | `arrivals`   | dates a page's events, and recognises repeats                       |
 | `intake`     | runs a page through the stages                                      |
 | `express`    | a compiled shortcut through them, for a database's ordinary changes |
@@ -16,5 +15,5 @@
 | `quarantine` | sets aside the events that cannot be applied                        |
 | `reporting`  | the event log's entries and the statistics of a page                |
 | `remapping`  | adapts a flow's links to fields that it reads in a new way          |
-| `rereads`    | fetches a document again that has two states with one version       |
+| `rereads`    | fetches records again, as to confirm a webhook's deletions          |
 """

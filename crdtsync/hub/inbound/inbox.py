@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.signals import Backpressure
-from crdtsync.hub.inbound import deletions
 from crdtsync.hub.inbound.backfills import Backfills
 from crdtsync.hub.inbound.intake import Intake
+from crdtsync.hub.inbound.rereads import confirm_deletions
 from crdtsync.hub.inbound.streams import Poller
 from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.logs import queues
@@ -83,8 +83,7 @@ class InboxReader:
             if worker.connector.can("complete_webhooks"):
                 events = worker.connector.complete_webhooks(events)
                 check_events(events, "complete_webhooks")
-            if any(map(deletions.may_be_outdated, events)):
-                events = deletions.confirmed(events, worker.connector, worker.flows)
+            events = confirm_deletions(events, worker.connector, worker.flows)
             if not (origin.attempts or origin.baseline):
                 events = self._intake.gaps.screen(events)
             self._intake.apply(events, origin)

@@ -15,8 +15,8 @@ from crdtsync.hub.core.pages import Item, Plan
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.gate import WITHHELD, Gate
 from crdtsync.hub.gate.survey import Surveyor
+from crdtsync.hub.inbound.rereads import fetch
 from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.outbound.dues import Due, DueSource
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.first_copy import FirstCopy
@@ -227,9 +227,7 @@ class Delivery:
         source = self._parts.source
         with self._blamed():
             if plan.refs and self.worker.connector.can("fetch"):
-                events = self.worker.connector.fetch(self.flow, plan.refs)
-                check_events(events, "fetch")
-                source.take_fetched(self.flow, events)
+                source.take_fetched(self.flow, fetch(self.worker.connector, self.flow, plan.refs))
         if plan.catch_up and source.polls_orders(self.flow):
             self._postponed = list(keys), plan
             poll = source.poll(self.worker, "Stock is corrected only after reading the orders")

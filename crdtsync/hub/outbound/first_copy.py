@@ -6,11 +6,10 @@ Until then, what its gate has withheld is not judged, and the flows that refer t
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
 
-from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
 
@@ -23,20 +22,13 @@ class FirstCopy:
         self, config: HubConfig, store: State, route: Route, sources: Sequence[Route], *, has_run: bool
     ) -> None:
         """`sources` are the flows about its entity."""
-        self._config, self._store, self._rows, self._route = config, store, store.rows, route
+        self._store, self._rows, self._route = store, store.rows, route
         if (stored := self._rows.get(COPIED + route.flow.name)) is None:  # it is new, or version 0.2.0 has run it
             stored = route.fingerprint if has_run else BEGUN
             self._rows.put(COPIED + route.flow.name, stored)
         self.is_done = stored == route.fingerprint
-        self._unread = [] if self.is_done else list(filter(self._is_scanned, sources))
+        self._unread = [] if self.is_done else [source for source in sources if _is_scanned(config, source.flow)]
         self._read_at = 0.0  # when the last of those backfills was seen to be complete
-
-    def _is_scanned(self, source: Route) -> bool:
-        flow = source.flow
-        if not (flow.inbound and flow.backfill):
-            return False
-        with closing(new_connector(self._config, flow.system)) as connector:
-            return connector.can("scan") and not (flow.dry_run or flow.movements)
 
     def is_read(self) -> bool:
         """Whether the hub has all the records that the entity's sources had."""
@@ -53,3 +45,8 @@ class FirstCopy:
 
 def is_backfilled(store: State, source: Route) -> bool:
     return bool(store.rows.get(state.BACKFILLS + source.flow.name, {}).get("complete") == source.fingerprint)
+
+
+def _is_scanned(config: HubConfig, flow: Flow) -> bool:
+    is_wanted = flow.inbound and flow.backfill and not (flow.dry_run or flow.movements)
+    return is_wanted and connector_can(config, flow.system, "scan")

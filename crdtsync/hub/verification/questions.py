@@ -5,12 +5,13 @@ The gate's policy decides which missing records may be deleted without that.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Literal
 
 from msgspec.structs import replace
 
+from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate import allowances, cascades
 from crdtsync.hub.gate.effects import Effect
 from crdtsync.hub.gate.policy import Cause, Harm, Verdict, judge
@@ -18,8 +19,9 @@ from crdtsync.hub.logs.verifications import OpenGap, Question, Report
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.reading import instant
 from crdtsync.hub.operations.sides import Side
-from crdtsync.hub.spec import STORE
+from crdtsync.hub.spec import STORE, HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.store.state import State
 
 Answer = Literal["", "follow", "keep"]
 KINDS: tuple[flow_conflicts.Kind, ...] = ("deletions", "restore", "gap")
@@ -29,9 +31,17 @@ EXAMPLES_MAX = 5
 class Questions:
     """For one pass.  An answer holds only for what the person has seen: not after a further gap, nor for many more."""
 
-    def __init__(self, pipeline: Pipeline, side: Side, gap: OpenGap | None, report: Report) -> None:
-        store, earlier, self._has_changed = pipeline.state, report.question, report.has_changed
-        self._pipeline, self._store, self._side, self._flow = pipeline, store, side, side.flow
+    def __init__(
+        self,
+        config: HubConfig,
+        store: State,
+        routes: Collection[Route],
+        side: Side,
+        gap: OpenGap | None,
+        report: Report,
+    ) -> None:
+        earlier, self._has_changed = report.question, report.has_changed
+        self._config, self._routes, self._store, self._side, self._flow = config, routes, store, side, side.flow
         self._gap, self._earlier = gap, earlier
         self._gap_id, self._kinds = (gap.id, gap.kinds) if gap else ("", [])
         self.is_restore = "restored" in self._kinds
@@ -88,8 +98,7 @@ class Questions:
         return ""
 
     def _count_cascades(self, keys: list[str]) -> list[Effect]:
-        pipeline = self._pipeline
-        return cascades.in_other_systems(pipeline.config, self._store, pipeline.routes.values(), self._side.route, keys)
+        return cascades.in_other_systems(self._config, self._store, self._routes, self._side.route, keys)
 
     def _doubt(self) -> str:
         """What speaks against the deletions, whatever their number."""
@@ -107,7 +116,7 @@ class Questions:
         """Whether the very same records have been missing for as long as a reload may pause."""
         earlier = self._earlier
         is_over = (
-            earlier is not None and earlier.missing == self._digest and earlier.passes_at <= self._pipeline.clock.time()
+            earlier is not None and earlier.missing == self._digest and earlier.passes_at <= self._store.clock.time()
         )
         return is_over or not self._flow.reload_wait
 
@@ -121,7 +130,7 @@ class Questions:
             flow_conflicts.lapse(self._store, row["id"], reason)
         if not held:
             return None
-        passes_at = self._pipeline.clock.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
+        passes_at = self._store.clock.time() + self._flow.reload_wait if self._verdict.action == "delay" else 0
         return Question(self._open(passes_at), held, self._gap_id, self._cause, passes_at, self._digest)
 
     def _still_covers(self, earlier: Question, held: int) -> bool:

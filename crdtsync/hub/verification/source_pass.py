@@ -38,7 +38,8 @@ class _Suspects(NamedTuple):
 class SourcePass(Pass):
     def __init__(self, job: Job) -> None:
         super().__init__(job)
-        self._questions = Questions(job.pipeline, job.side, job.gap, job.report)
+        config, routes = job.pipeline.config, job.pipeline.routes.values()
+        self._questions = Questions(config, job.pipeline.state, routes, job.side, job.gap, job.report)
         self._missed: list[Mismatch] = []
         self._outside: dict[str, Mismatch] = {}  # by key, a row that has left the flow's filter
         self._outside_rows = Counter[str]()

@@ -16,8 +16,8 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.identity.restores import is_before_recovery
+from crdtsync.hub.inbound.rereads import fetch
 from crdtsync.hub.inbound.source import Source
-from crdtsync.hub.kit.connector_faults import check_events
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.event_log import Entry, EventLog
 from crdtsync.hub.mapping.offers import allocate
@@ -91,9 +91,7 @@ class Judge:
         records = [each for each in work.records(self._flow.entity, keys) if self._has_difference(work, each)]
         refs = [ref for record in records if (ref := work.link(record, self._route.link_prefix).ref) is not None]
         if refs and connector.can("fetch"):
-            events = connector.fetch(self._flow, refs)
-            check_events(events, "fetch")
-            self._source.take_fetched(self._flow, events)
+            self._source.take_fetched(self._flow, fetch(connector, self._flow, refs))
 
     def _has_difference(self, work: Work, record: Record) -> bool:
         return any(account.unexplained for account in self._accounts.of(work, record).values())
