@@ -39,7 +39,7 @@ class Replication:
         self._cascades = Cascades(self._watch, self._tally)
         self._decoder = Decoder(self._watch, self._cascades, self._tally, mark)
         self._decoder.gaps += gaps
-        self._progress, self._end = LogProgress(), 0
+        self._progress = LogProgress("transactions")
         self._seen, self._advanced = "", time.monotonic()  # the transactions at the last look, and since when
         self._tables_seen = time.monotonic()
         self._log = BinaryLog(db, self._tally.done)
@@ -82,8 +82,8 @@ class Replication:
     def _look(self) -> None:
         db, progress, now = self._db, self._progress, time.monotonic()
         progress.looked, progress.server_time = now, float(db.one("SELECT UNIX_TIMESTAMP(NOW(6))"))
-        self._end = horizon.logged(db).count
-        progress.mark(now, self._end)
+        progress.end = horizon.logged(db).count
+        progress.mark(now, progress.end)
         self._require_same_history(now)
         if now >= self._tables_seen + TABLES_SECONDS:
             self._tables_seen = now
@@ -94,15 +94,14 @@ class Replication:
         db, done = self._db, self._tally.done
         if not horizon.has_applied(db, gtids.parse(self._seen, is_mariadb=db.server.is_mariadb)):
             raise Unavailable("The server no longer lists transactions that the hub has read.")
-        if str(done) != self._seen or done.count >= self._end or self._decoder.in_transaction:
+        if str(done) != self._seen or done.count >= self._progress.end or self._decoder.in_transaction:
             self._seen, self._advanced = str(done), now
         elif now > self._advanced + max(STALL_SECONDS, db.settings.timeout):
             raise Unavailable("The server lists transactions that it does not send.")
 
     def _backlog(self) -> Backlog:
         count, last = self._tally.done.count, self._tally.last
-        seconds = self._progress.seconds_behind(count, last.time if last else 0)
-        return Backlog(max(self._end - count, int(self._decoder.is_unfinished)), "transactions", seconds)
+        return self._progress.backlog(count, last.time if last else 0, int(self._decoder.is_unfinished))
 
     def _pages(self, *, is_due: bool) -> Iterator[Page]:
         """What has been decoded.  That is one page, unless columns had to be read from the tables."""
@@ -113,7 +112,7 @@ class Replication:
             horizon.visible_count(self._db, self._tally.done.count + decoder.is_unfinished)
         if incomplete:
             for piece in completed(self._db, events, incomplete, gaps):
-                behind = Backlog(max(self._end - self._tally.done.count, 1), "transactions")
+                behind = self._progress.unfinished(self._tally.done.count)
                 yield Page(piece, gaps=_distinct(gaps), backlog=behind, unfinished=True, acknowledges=False)
             events = []
         yield Page(

@@ -14,10 +14,8 @@
 | `publication` | creates the publication and the slot                      |
 | `position`    | what the hub stores of the stream                         |
 | `lineage`     | tells a restart from a failover and a restore             |
-| `witness`     | an aborted transaction, which a restored server lacks     |
 | `shapes`      | finds migrations in the catalog                           |
 | `watch`       | keeps tables published, and reports their gaps            |
-| `progress`    | the backlog in the slot                                   |
 | `completion`  | reads the values that the stream leaves out               |
 | `replication` | follows the slot, and confirms what the hub has stored    |
 | `paging`      | pages of rows that are bounded in bytes                   |

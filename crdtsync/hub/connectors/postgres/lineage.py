@@ -17,9 +17,8 @@ from psycopg2.extras import LogicalReplicationConnection
 from crdtsync.hub.connector import Gap, Unavailable
 from crdtsync.hub.connectors.postgres.database import AS_STORED, PROCESS, WITHHELD, Database
 from crdtsync.hub.connectors.postgres.pgoutput import BEGIN
-from crdtsync.hub.connectors.postgres.position import Commit, Position, Server
+from crdtsync.hub.connectors.postgres.position import Commit, Position, Server, Witness
 from crdtsync.hub.connectors.postgres.publication import Publication
-from crdtsync.hub.connectors.postgres.witness import is_forgotten
 from crdtsync.hub.connectors.sql import quote
 
 CHECKPOINT_BYTES = 256  # more than a checkpoint's record and a page's header
@@ -84,7 +83,7 @@ class Lineage:
             return Resumption(stored, slot_gap)
         if slot_gap is None:
             return self._by_replay(position)
-        went_back = stored > self._end or is_forgotten(self._db, position.witness, stored)
+        went_back = stored > self._end or _is_forgotten(self._db, position.witness, stored)
         return Resumption(0, WENT_BACK if went_back or self._started_before(stored) else slot_gap, True)
 
     def _slot_gap(self, stored: int) -> Gap | None:
@@ -97,7 +96,7 @@ class Lineage:
     def _on_another_timeline(self, position: Position, before: Server) -> Resumption:
         is_ancestor = before.timeline in self._endings and self._start_of(before.timeline) == before.branched
         left_at = self._endings[before.timeline] if is_ancestor else 0
-        if is_forgotten(self._db, position.witness, left_at):  # it was restored first, and has changed timelines since
+        if _is_forgotten(self._db, position.witness, left_at):  # it was restored first, and has changed timelines since
             return Resumption(0, WENT_BACK, True)
         if left_at >= position.read_until:
             gap = Gap("A standby has been promoted. It had all changes that the hub has read.", "failover")
@@ -140,6 +139,21 @@ class Lineage:
         statement = REPLAY % {name: self._db.literal(value) for name, value in arguments_sql.items()}
         ((has_last, first_new, has_unread),) = publication.with_slot(lambda: self._db.query(statement))
         return has_last, first_new, has_unread
+
+
+def new_witness(db: Database) -> Witness:
+    xid = db.one("BEGIN; SELECT pg_current_xact_id()::text")
+    return Witness(int(xid), int(db.one("ROLLBACK; SELECT pg_current_wal_insert_lsn() - '0/0'")))
+
+
+def _is_forgotten(db: Database, witness: Witness | None, log_end: int) -> bool:
+    """Whether a server that claims to have the hub's log up to `log_end` has never had the witness."""
+    if witness is None or witness.lsn > log_end:
+        return False
+    try:
+        return db.one(f"SELECT pg_xact_status('{witness.xid}')") not in ("aborted", None)  # None: too long ago
+    except errors.InvalidParameterValue:  # it has not given out that id yet
+        return True
 
 
 def _parse_endings(history: str | memoryview) -> dict[int, int]:

@@ -29,7 +29,11 @@ class Commit(Struct, array_like=True, frozen=True):
 
 
 class Witness(Struct, array_like=True, frozen=True):
-    """See `witness.py`."""
+    """A transaction that the hub has aborted, by which it can tell later whether the server has the same past.
+
+    A restored server uses log positions and transaction ids again, so neither number proves anything.  But the
+    transaction that gets the witness's id there has most likely committed.  It needs no privilege, and changes no data.
+    """
 
     xid: int  # with its epoch
     lsn: int  # after its abort

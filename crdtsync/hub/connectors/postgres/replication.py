@@ -16,19 +16,18 @@ import psycopg2
 from psycopg2 import errors
 from psycopg2.extras import LogicalReplicationConnection
 
-from crdtsync.hub.connector import IDLE_SECONDS, Backlog, Gap, Page, Unavailable
+from crdtsync.hub.connector import IDLE_SECONDS, Gap, Page, Unavailable
 from crdtsync.hub.connectors.acknowledgements import Acknowledgements
 from crdtsync.hub.connectors.postgres.completion import complete
 from crdtsync.hub.connectors.postgres.database import AS_STORED, Database
-from crdtsync.hub.connectors.postgres.lineage import Lineage, Resumption
+from crdtsync.hub.connectors.postgres.lineage import Lineage, Resumption, new_witness
 from crdtsync.hub.connectors.postgres.pgoutput import Decoder, read_page
 from crdtsync.hub.connectors.postgres.position import Commit, Position
-from crdtsync.hub.connectors.postgres.progress import Progress
 from crdtsync.hub.connectors.postgres.publication import Publication
 from crdtsync.hub.connectors.postgres.rows import lsn_of
 from crdtsync.hub.connectors.postgres.watch import Watch
-from crdtsync.hub.connectors.postgres.witness import new_witness
 from crdtsync.hub.connectors.sql import quote
+from crdtsync.hub.connectors.sql.log_progress import LogProgress
 
 PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one row
 PAGE_EVENTS = 1000
@@ -38,6 +37,10 @@ CONFIRM_SECONDS = 1.0
 LOOK_SECONDS = 1.0  # how often to look at the end of the log and at the catalog
 LOOK_SECONDS_PER_TABLE = 0.015  # the same for many tables
 OFFSET_MARGIN = 1 << 36  # scans and writes may have used later versions than the stream
+FLUSH_SECONDS = 1.0  # an asynchronous commit is visible at once, and flushed within three times `wal_writer_delay`
+ENDS = """
+    SELECT pg_current_wal_insert_lsn() - '0/0', pg_current_wal_flush_lsn() - '0/0', extract(epoch FROM now())::float8
+"""
 
 
 class Replication:
@@ -46,7 +49,7 @@ class Replication:
     def __init__(self, db: Database, publication: Publication, stored: Any) -> None:
         self.db, self.publication, offset = db, publication, db.settings.lsn_offset
         self.position = Position.load(stored, offset) if stored else Position(offset, {}, offset)
-        self.watch, self.progress = Watch(db, publication, self.position), Progress(db)
+        self.watch, self.progress = Watch(db, publication, self.position), LogProgress("bytes")
         self.cursor: Any = None
         self.confirmed = 0
         self._offered: Commit | None = None  # the last transaction before the last call of `_confirm`
@@ -68,7 +71,7 @@ class Replication:
         before, server, resources = position.server, lineage.server, set(position.tables)
         if before and before.system == server.system and before.database != server.database:
             self.publication.drop_slot_in(before.database)
-        self.progress.look()
+        self._look_at_the_log()
         gaps = self.watch.look()
         resumption = Resumption(0) if is_first else lineage.resume(position)
         lsn = max(self.publication.open_slot(), resumption.lsn)
@@ -136,11 +139,21 @@ class Replication:
         before = (watch.blocked, position.shapes, position.tables, position.witness)
         if self._needs_witness:
             position.witness, self._needs_witness = new_witness(self.db), False
-        self.progress.look()
+        self._look_at_the_log()
         self.decoder.gaps += watch.look(thoroughly=bool(self.decoder.gaps))
         if watch.sources is not self.decoder.sources:
             self._use_sources()
         return before != (watch.blocked, position.shapes, position.tables, position.witness)
+
+    def _look_at_the_log(self) -> None:
+        """No backlog is past the moment of the last call, so the gaps that are found after a call are in time."""
+        progress = self.progress
+        progress.looked = time.monotonic()
+        ((inserted, flushed, progress.server_time),) = self.db.query(ENDS)
+        progress.end = int(flushed)
+        # The server flushes an open transaction's log only now and then, so the first mark alone could be far off.
+        progress.mark(progress.looked, int(inserted))
+        progress.mark(progress.looked - FLUSH_SECONDS, progress.end)
 
     def _start(self) -> None:
         self.cursor = self.db.connect(LogicalReplicationConnection).cursor()
@@ -206,8 +219,7 @@ class Replication:
             self._needs_witness = True
             position.read_until = max(position.read_until, lsn_of(events[-1].version, position.offset) + 1)
         for piece in complete(self.db, decoder.sources, events, moved):
-            backlog = Backlog(max(self.progress.end - position.server_lsn, 1), "bytes")
-            yield Page(piece, backlog=backlog, unfinished=True)
+            yield Page(piece, backlog=self.progress.unfinished(position.server_lsn), unfinished=True)
         position.lsn, position.last = decoder.lsn + position.offset, decoder.last_commit or position.last
         if gaps:
             position.read_until = max(position.read_until, self.progress.end)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from typing import NamedTuple
 
+from crdtsync.hub.connector import Backlog
+
 MARKS_MAX = 1000
 
 
@@ -16,7 +18,8 @@ class _Mark(NamedTuple):
 
 
 class LogProgress:
-    def __init__(self) -> None:
+    def __init__(self, unit: str) -> None:
+        self._unit, self.end = unit, 0  # what places in the log count, and the last that the stream can read
         self._marks: list[_Mark] = []  # that the stream has not reached
         self._reached: float | None = None  # the latest moment of those that it has
         self.looked = self.server_time = 0.0  # of the last look: by `time.monotonic`, and by the server's clock
@@ -26,8 +29,8 @@ class LogProgress:
             del self._marks[1::2]
         self._marks.append(_Mark(moment, place))
 
-    def seconds_behind(self, place: int, commit_time: float) -> float | None:
-        """`Backlog.seconds`.  `commit_time` is of the last transaction that this connection has brought, or 0."""
+    def backlog(self, place: int, commit_time: float, at_least: int = 0) -> Backlog:
+        """`commit_time` is of the last transaction that this connection has brought, or 0."""
         moments = [mark.moment for mark in self._marks if mark.place <= place]
         if moments:
             self._reached = max(*moments, self._reached or moments[0])
@@ -35,4 +38,9 @@ class LogProgress:
         reached = self._reached
         if reached is None and commit_time:  # it is still reading what piled up before it connected
             reached = self.looked - max(self.server_time - commit_time, 0)
-        return None if reached is None else time.monotonic() - reached
+        seconds = None if reached is None else time.monotonic() - reached
+        return Backlog(max(self.end - place, at_least), self._unit, seconds)
+
+    def unfinished(self, place: int) -> Backlog:
+        """For a page that is only a piece of what has been decoded."""
+        return Backlog(max(self.end - place, 1), self._unit)
