@@ -61,9 +61,9 @@ def text_literal(text: str) -> str:
     return f"'{escape_string(text)}'"
 
 
-def table_name(resource: str) -> str:
+def table_name(name: str) -> str:
     """A resource, `table` or `database.table`, in SQL."""
-    return ".".join(map(quote, resource.split(".", 1)))
+    return ".".join(map(quote, name.split(".", 1)))
 
 
 def error_number(error: BaseException | None) -> int:

@@ -162,9 +162,9 @@ def unavailable_on_error() -> Iterator[None]:
         raise Unavailable(explain(error)) from None
 
 
-def table_name(resource: str) -> str:
+def table_name(name: str) -> str:
     """A resource, `table` or `schema.table`, in SQL."""
-    return ".".join(map(quote, resource.split(".", 1)))
+    return ".".join(map(quote, name.split(".", 1)))
 
 
 def tree_sql(oid: str) -> str:
