@@ -10,7 +10,9 @@ from collections.abc import Generator, Iterator
 
 import hypothesis
 import pytest
+from hypothesis.internal.conjecture import providers
 
+import crdtsync
 from crdtsync import kernels
 from tests.dialer import FakeDialer
 from tests.lengths import cases
@@ -20,6 +22,12 @@ pytest.register_assert_rewrite("crdtsync.testing.connectors")
 # No Hypothesis deadlines, because test machines are often under other load.
 hypothesis.settings.register_profile("crdtsync", deadline=None, max_examples=cases(100))
 hypothesis.settings.load_profile("crdtsync")
+
+# Hypothesis draws constants from the source of every imported module, and each process would parse a thousand for that.
+# It has no setting to choose them.  These packages hold the encodings and limits that the property tests aim at.
+PACKAGES_WITH_CONSTANTS = ("datatypes", "handles", "kernels", "rows", "transport", "hub/kit", "hub/store")
+FOLDERS_WITH_CONSTANTS = tuple(f"{crdtsync.__path__[0]}/{name}/" for name in PACKAGES_WITH_CONSTANTS)
+providers.is_local_module_file = lambda path: path.startswith(FOLDERS_WITH_CONSTANTS)
 
 
 # gRPC's fork handlers crash about one forked child in three with a segfault if other threads are in a call.
