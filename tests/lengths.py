@@ -31,6 +31,11 @@ def first_few(values: Iterable[object], count: int = 1) -> list[object]:
     return [value if at < count else pytest.param(value, marks=pytest.mark.long) for at, value in enumerate(values)]
 
 
+def first_rows(rows: Iterable[Sequence[object]], count: int = 1) -> list[object]:
+    """Like `first_few`, for the values of several parameters."""
+    return [row if at < count else pytest.param(*row, marks=pytest.mark.long) for at, row in enumerate(rows)]
+
+
 def long_cases(count: int, at_least: int = 1) -> int:
     """Return how many cases to run of a campaign whose full size is `count`."""
     return max(at_least, count * LONG_PERCENT // 100)

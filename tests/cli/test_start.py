@@ -229,6 +229,7 @@ def test_start_fails_on_a_port_in_use(tmp_path: Path) -> None:
         pass
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", first_few(["--listen", "--serve"]))
 def test_node_joins_after_a_start_that_failed_on_a_port_in_use(tmp_path: Path, port: str) -> None:
     """The retry works whether or not the cluster admitted the node before the bind failed."""

@@ -15,6 +15,7 @@ from crdtsync.errors import OutcomeUnknown, Unreachable
 from crdtsync.rows.keys import top
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.client.world import REQUESTS, FakeNode, Status, World
+from tests.lengths import first_few
 
 PLACE = top("n", gcounter.CODE, 255)
 
@@ -94,7 +95,7 @@ def test_other_node_at_an_advertised_address_gets_no_data() -> None:
     assert {method for name, method in world.sent if name == "n9"} == {"Describe"}
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", first_few(range(30), 10))
 def test_writes_apply_once_and_are_read_back_under_random_faults_and_moves(seed: int) -> None:
     world = SplitWorld(seed, timeout=10_000.0, attempts=10_000)
     rng = world.rng

@@ -14,6 +14,7 @@ from crdtsync.errors import Insufficient, ReservationEnded, RightsElsewhere
 from crdtsync.rows import keys
 from tests.datatypes.replica import Network, Replica
 from tests.laws import seeds
+from tests.lengths import first_few
 
 PLACES = [keys.top("stock", bounded.CODE), keys.top("item", keys.MAP).inside("stock", bounded.CODE)]
 STEPS = 250
@@ -110,7 +111,7 @@ class Shop:
         return Accounts.of(replica, self.place)
 
 
-@pytest.mark.parametrize("seed", seeds(90))
+@pytest.mark.parametrize("seed", first_few(seeds(90), 10))
 def test_sales_never_exceed_increments(seed: int) -> None:
     shop = Shop(seed)
     for _ in range(STEPS):

@@ -16,6 +16,7 @@ import pytest
 
 import crdtsync
 from crdtsync.testing import Cluster
+from tests.lengths import first_few
 from tests.system.integration.waiting import until
 
 ROOT = Path(__file__).parents[2]
@@ -86,7 +87,7 @@ class Shop:
             browser.put(f"/cart/{sku}", json={"quantity": quantity}).raise_for_status()
 
 
-@pytest.fixture(scope="module", params=[1, 2], ids=["one node", "two nodes"])
+@pytest.fixture(scope="module", params=first_few([2, 1]), ids=["two nodes", "one node"])
 def shop(request, tmp_path_factory):
     with ExitStack() as stack:
         cluster = stack.enter_context(Cluster(request.param))

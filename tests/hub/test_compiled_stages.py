@@ -27,7 +27,7 @@ from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.store import compiled
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, packed, system
-from tests.lengths import cases
+from tests.lengths import cases, first_few
 
 ORIGIN = Origin("stream", 2000.0)
 STORABLE = st.one_of(
@@ -105,7 +105,7 @@ USUAL = st.builds(
 )
 
 
-@pytest.mark.parametrize("name", FLOWS)
+@pytest.mark.parametrize("name", first_few(FLOWS, 2))
 @settings(max_examples=cases(50))
 @given(first=st.lists(USUAL, min_size=1, max_size=8), odd=EVENTS, last=st.lists(USUAL, max_size=2), packs=st.booleans())
 def test_the_express_shortcut(name, first, odd, last, packs):

@@ -276,6 +276,7 @@ def run_with_kills(folder, erp, copy, kills):
                 time.sleep(0.03)
 
 
+@pytest.mark.long
 def test_a_product_is_edited_after_a_kill_during_its_creation(tmp_path):
     with started(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), 0) as (hub, traffic):
         shop, handle = traffic.shop, traffic.shop.handle

@@ -84,7 +84,7 @@ class Schedule:
             raise Unavailable("The test has interrupted this.")
 
 
-@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, SEEDS))])
+@pytest.mark.parametrize("seed", long_seeds(range(SEEDS)))
 def test_rows_keep_their_identity(seed, hub, systems, tmp_path, postgres_server, monkeypatch, request):
     def database(name):
         created = postgres_server.create_database()

@@ -261,7 +261,7 @@ class World:
         self.is_calm = False
 
 
-@pytest.mark.parametrize("seed", [*range(4), *long_seeds(range(4, SEEDS))])
+@pytest.mark.parametrize("seed", [*range(2), *long_seeds(range(2, SEEDS))])
 def test_all_tables_agree_and_keep_their_rows(seed, monkeypatch):
     for name in ("ECHO_SECONDS", "REVIEW_SECONDS"):
         monkeypatch.setattr(moves, name, 0)

@@ -37,7 +37,7 @@ from crdtsync.node import consumers
 from crdtsync.support.clock import SYSTEM_CLOCK
 from tests.hub.helpers import flow, next_due, packed, system
 from tests.hub.schedules import Clock
-from tests.lengths import cases, long_seeds
+from tests.lengths import cases, first_few, long_seeds
 
 KEYS = "JK"
 VALUES = [None, 1, 2, 3, Decimal("4.50"), "five", {"n": 6}]
@@ -229,7 +229,7 @@ def shortcuts(monkeypatch):
     return counts
 
 
-@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize("name", first_few(FILES, 3))
 @pytest.mark.parametrize("first", [0, *long_seeds(range(SEEDS, 300, SEEDS))])
 def test_both_forms_agree(play, shortcuts, name, first):
     for seed in range(first, first + cases(SEEDS)):

@@ -17,6 +17,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import Closed, CounterOverflow, Forked
+from tests.lengths import first_few
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +39,7 @@ for number in range(1, 1 << 40):
 """
 
 
-@pytest.mark.parametrize("journal", ["mapped", "plain"])
+@pytest.mark.parametrize("journal", first_few(["mapped", "plain"]))
 def test_a_returned_increment_survives_a_kill(journal: str, tmp_path: Path) -> None:
     for turn in range(3):
         progress = tmp_path / f"progress-{turn}"

@@ -383,7 +383,7 @@ def compare(node: crdtsync.Node) -> None:
     assert sums == expected
 
 
-@pytest.mark.parametrize("seed", [0, 1, *long_seeds(range(2, 30))])
+@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 30))])
 def test_results_equal_those_over_items(site: Site, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under random writes, deletions, replication, collection of tombstones and restarts."""
     rng = random.Random(seed)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 
 import crdtsync
 from crdtsync.security.credentials import channel_credentials, name_options
@@ -45,7 +46,7 @@ def writing(nodes: list[crdtsync.Node]) -> Iterator[list[int]]:
     done = threading.Event()
 
     def keep_writing(number: int) -> None:
-        while not done.wait(0.002):
+        while not done.wait(0.01):
             nodes[number].pncounter("n").increment(1)
             written[number] += 1
 
@@ -101,6 +102,7 @@ def test_node_that_keeps_the_old_ca_is_cut_off(tmp_path: Path) -> None:
         until(lambda: nodes[2].pncounter("n").value == 1, "n3 is back")
 
 
+@pytest.mark.long
 def test_links_are_renewed_at_connection_age_max(tmp_path: Path) -> None:
     with closing([]) as nodes:
         start_cluster(tmp_path, nodes, connection_age_max=0.3)

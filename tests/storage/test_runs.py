@@ -26,6 +26,7 @@ from crdtsync.storage.wal import framing
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk
 from tests.laws import implementations
+from tests.lengths import first_few
 from tests.storage.helpers import add, check_invariants, element, increment, open_store, open_store_on, state_of
 from tests.storage.test_damage import damaged_pair
 
@@ -333,7 +334,7 @@ OPERATIONS: list[tuple[Verb, Place, Callable[[random.Random], Any]]] = [
 
 
 @COMPILED
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", first_few(range(12), 4))
 def test_fast_path_matches_the_slow_path(seed: int, tmp_path: Path) -> None:
     """Apply the same operations to two stores, one on the slow path only, and compare their complete state."""
     rng = random.Random(seed)

@@ -13,11 +13,12 @@ import pytest
 import crdtsync
 from crdtsync.errors import ConfigError, Misuse
 from crdtsync.testing import Cluster
+from tests.lengths import first_few
 
 Factory = Callable[..., Cluster]
 
 
-@pytest.mark.parametrize("size", [1, 2, 10])
+@pytest.mark.parametrize("size", first_few([1, 2, 10], 2))
 def test_a_cluster_is_a_sequence_of_members(crdtsync_cluster: Factory, size: int) -> None:
     cluster = crdtsync_cluster(size, cluster={"depth_max": 4}, pull_interval=0.2)
     assert [node.name for node in cluster] == [f"node{index}" for index in range(len(cluster))]

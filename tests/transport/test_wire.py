@@ -20,7 +20,7 @@ from crdtsync.rows.packed import PackedRows
 from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits, varint
 from crdtsync.transport.pb import replication_pb2 as pb
 from crdtsync.transport.wire import decode, decode_all, encode
-from tests.lengths import cases
+from tests.lengths import cases, first_few
 from tests.transport.strategies import ANY_MESSAGE, MESSAGES
 
 FULL_PART = m.Part(
@@ -282,7 +282,7 @@ HUGE: dict[str, Callable[[], bytes]] = {
 }
 
 
-@pytest.mark.parametrize("name", HUGE)
+@pytest.mark.parametrize("name", first_few(HUGE, 3))
 def test_memory_is_bounded_by_the_input(name: str) -> None:
     frame = HUGE[name]()
     tracemalloc.start()

@@ -15,6 +15,7 @@ from crdtsync.devtools.bench.adapters import adapter, open_adapter
 from crdtsync.devtools.bench.drivers import counter_calls, driver
 from crdtsync.devtools.bench.results import Check, Sample
 from crdtsync.devtools.bench.sample import Task, params_of
+from tests.lengths import first_rows
 
 
 def sample(name: str, system: str, directory: Path) -> Sample:
@@ -35,14 +36,16 @@ def test_group_has_every_everyday_target_as_a_ratio() -> None:
 
 @pytest.mark.parametrize(
     ("name", "system", "loop", "check"),
-    [
-        ("record-writes", "sqlite-records", "writer", "every record is stored"),
-        ("record-ycsb-a", "crdtsync-records", "mixer", "every update is stored"),
-        ("record-ycsb-c", "sqlite-records", "mixer", "reads return the latest record"),
-        ("record-feed", "crdtsync-records", "backlog_reader", "every record arrives once and complete"),
-        ("register-reads", "lmdb-msgspec", "reader", "reads return the stored value"),
-        ("watched-writes", "crdtsync-registers", "writer", "every register has its last value"),
-    ],
+    first_rows(
+        [
+            ("record-writes", "sqlite-records", "writer", "every record is stored"),
+            ("record-ycsb-a", "crdtsync-records", "mixer", "every update is stored"),
+            ("record-ycsb-c", "sqlite-records", "mixer", "reads return the latest record"),
+            ("record-feed", "crdtsync-records", "backlog_reader", "every record arrives once and complete"),
+            ("register-reads", "lmdb-msgspec", "reader", "reads return the stored value"),
+            ("watched-writes", "crdtsync-registers", "writer", "every register has its last value"),
+        ]
+    ),
 )
 def test_skipped_last_operations_are_noticed(
     name: str, system: str, loop: str, check: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -79,14 +82,16 @@ def test_stale_read_in_ycsb_is_noticed(tmp_path: Path, monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize(
     ("name", "system", "figure"),
-    [
-        ("record-writes", "crdtsync-records", "writes"),
-        ("record-writes", "sqlite-records", "writes"),
-        ("record-ycsb-a", "crdtsync-records", "rate"),
-        ("record-feed", "crdtsync-records", "backlog"),
-        ("durable-one", "sqlite", "rate"),
-        ("ycsb-a", "sqlite-normal", "rate"),
-    ],
+    first_rows(
+        [
+            ("record-writes", "crdtsync-records", "writes"),
+            ("record-writes", "sqlite-records", "writes"),
+            ("record-ycsb-a", "crdtsync-records", "rate"),
+            ("record-feed", "crdtsync-records", "backlog"),
+            ("durable-one", "sqlite", "rate"),
+            ("ycsb-a", "sqlite-normal", "rate"),
+        ]
+    ),
 )
 def test_closing_the_store_counts_as_writing(
     name: str, system: str, figure: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

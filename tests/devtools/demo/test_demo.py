@@ -93,6 +93,7 @@ def test_rerun_with_a_different_row_count_is_a_usage_error(january: Path, finish
     assert "2000" in messages and "Traceback" not in messages
 
 
+@pytest.mark.long
 def test_injected_difference_exits_1(january: Path, finished: tuple[Path, int, str, str]) -> None:
     with crdtsync.open(finished[0] / "EWR") as node:
         node.gcounter("flights:carrier:UA").increment()

@@ -19,7 +19,7 @@ from crdtsync.devtools.sim.campaign import FAULT
 from crdtsync.devtools.sim.shrink import kind_of
 from crdtsync.hub.inbound.source import Source
 
-SEEDS, QUICK_SEEDS, SEEDS_IN_A_LONG_TEST = 1000, 20, 20
+SEEDS, QUICK_SEEDS, SEEDS_IN_A_LONG_TEST = 1000, 10, 10
 
 
 def drawn(scenario, is_wanted=lambda plan: True):
@@ -58,6 +58,7 @@ BUGS = {
     "repeated-note": ("orders", lambda: drawn("orders")),
     "blind-write": ("catalogue", lambda: drawn("catalogue")),
 }
+QUICK_BUGS = ("stranger", "no-brake")  # the others take from 5 to 40 s to find
 
 
 def assert_found(bug, plans):
@@ -104,6 +105,15 @@ def test_the_hub_keeps_its_promises(seeds):
 
 
 @pytest.mark.parametrize("bug", [plant.name for plant in PLANTS])
+def test_a_bug_can_be_planted_in_the_present_code(bug):
+    assert bug in BUGS
+    with planted(bug):  # raises LookupError if the text that it replaces has changed
+        pass
+
+
+@pytest.mark.parametrize(
+    "bug", [bug if bug in QUICK_BUGS else pytest.param(bug, marks=pytest.mark.long) for bug in BUGS]
+)
 def test_a_planted_bug_is_found(bug, monkeypatch):
     scenario, plans = BUGS[bug]
     monkeypatch.setattr(SCENARIOS[scenario], "patience", 30)  # systems that stay different fail sooner

@@ -23,6 +23,7 @@ def test_a_seed_replays_exactly(seed: int) -> None:
     assert (one.trace_hash, one.operations, one.counters) == (two.trace_hash, two.operations, two.counters)
 
 
+@pytest.mark.long
 def test_a_seed_replays_in_another_process() -> None:
     program = "from crdtsync.devtools.sim import run\nprint([run(seed).trace_hash for seed in range(500, 502)])"
     here = str([run(seed).trace_hash for seed in range(500, 502)])

@@ -124,7 +124,7 @@ def retiring(seed: int) -> Plan:
 BUGS: tuple[Any, ...] = (
     (drop_the_decrements_in_a_fold, retiring, 10, "meaning: .* counter"),
     pytest.param(hide_the_marker, retiring, 10, "clock: .* hands out", marks=LONG),
-    (serve_a_bucket_before_loading_it, moving, 10, "placement: .* serves"),
+    pytest.param(serve_a_bucket_before_loading_it, moving, 10, "placement: .* serves", marks=LONG),
     pytest.param(replay_no_registers, offline, 10, "meaning", marks=LONG),
     pytest.param(never_fold, retiring, 10, "liveness: .* cells of retired actors", marks=LONG),
     pytest.param(retire_without_stability, retiring, 30, "meaning|floor", marks=LONG),

@@ -297,7 +297,7 @@ BUGS: tuple[tuple[Callable[[Patch], None], int, str], ...] = (
 
 @pytest.mark.parametrize(
     ("plant", "within", "finding"),
-    [pytest.param(*bug, id=bug[0].__name__, marks=[pytest.mark.long] if bug[1] >= 20 else []) for bug in BUGS],
+    [pytest.param(*bug, id=bug[0].__name__, marks=[pytest.mark.long] if bug[1] >= 10 else []) for bug in BUGS],
 )
 def test_a_planted_bug_is_found(monkeypatch: Patch, plant: Callable[[Patch], None], within: int, finding: str) -> None:
     plant(monkeypatch)

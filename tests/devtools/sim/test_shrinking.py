@@ -44,6 +44,7 @@ def test_a_failing_seed_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     assert not verdict.ok and kind_of(verdict.problem) == kind_of(case.problem) == "meaning"
 
 
+@pytest.mark.long
 def test_passing_seed_is_not_shrunk() -> None:
     assert shrink(0) is None
 

@@ -2,12 +2,15 @@
 
 import shutil
 
+import pytest
+
 import crdtsync
 from tests.hub.helpers import ready
 from tests.hub.identity.support import until_healthy
 from tests.hub.orders.cycle import eventually, hub_file
 
 
+@pytest.mark.long
 def test_a_line_that_the_shop_has_removed_since_leaves_the_erp(hub, erp, woo, tmp_path):
     text = hub_file(erp, {"woo": woo})
     with crdtsync.open(tmp_path / "node") as node, ready(hub(text, node=node)):

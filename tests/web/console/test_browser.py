@@ -78,6 +78,7 @@ def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, wo
     assert tab.page.locator("main tbody tr").count() == 1
 
 
+@pytest.mark.long
 def test_a_change_in_a_records_timeline_is_undone_by_an_operator_only(tab, world, url):
     world.add("U")
     world.systems["erp"].put("U", name="Oops")
@@ -212,6 +213,7 @@ def test_a_cluster_without_a_hub_shows_a_node_that_is_cut_off(tab):
         tab.page.close()
 
 
+@pytest.mark.long
 def test_placement_and_edge_nodes_are_shown(tab):
     with Cluster(2) as cluster, serve_http(cluster[0], "127.0.0.1:0") as server:
         cluster[0].set_buckets(["catalog", "north*"])
