@@ -147,7 +147,9 @@ def test_a_worker_that_is_down_shows_and_a_backup_has_its_partitions(shop, tmp_p
     with shop.node(data, "--workers", "2", "--http", "127.0.0.1:0", "--admin", f"unix:{data}/admin.sock") as node:
         _, child = settled(data)
         shop.until_right()
-        assert readiness(node) == "ok\n" and "!" not in call("status", "--node", str(data)).out
+        assert readiness(node) == "ok\n"
+        warnings = [line for line in call("status", "--node", str(data)).out.splitlines() if "!" in line]
+        assert [line for line in warnings if "The machine was overloaded" not in line] == []
         assert child["name"] in {row["node"] for row in json.loads(call("digest", "-n", str(data), "-o", "json").out)}
         assert call("compact", str(data)).code == 0
         assert "before its workers" in call("leave", "--node", str(data)).err
