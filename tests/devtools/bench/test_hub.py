@@ -123,11 +123,12 @@ def test_backlog_has_not_arrived_while_an_earlier_row_is_missing(tmp_path: Path)
 
 
 @pytest.mark.long
-def test_settled_store_is_measured_with_and_without_its_event_log(tmp_path: Path) -> None:
+def test_settled_store_is_measured_with_an_empty_event_log(tmp_path: Path) -> None:
     require("hub-settled")
     found = sample("hub-size", "hub-settled", tmp_path)
     assert found.checks and found.right, found.checks
-    assert found.figures["with_events"] > found.figures["size"] > 0
+    assert "the event log is empty" in {check.what for check in found.checks}
+    assert found.figures["size"] > 0
 
 
 def test_change_log_does_not_count_towards_the_size(tmp_path: Path) -> None:

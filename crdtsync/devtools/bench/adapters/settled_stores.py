@@ -8,7 +8,7 @@ from pathlib import Path
 import crdtsync
 from crdtsync.devtools.bench.adapters import postgres_server
 from crdtsync.devtools.bench.adapters.base import Adapter
-from crdtsync.devtools.bench.adapters.hubs import ENTITY, HubProcess
+from crdtsync.devtools.bench.adapters.hubs import ENTITY
 from crdtsync.devtools.bench.adapters.orders import NEW, Orders
 from crdtsync.devtools.bench.adapters.postgres_server import Postgres
 from crdtsync.devtools.bench.adapters.records import EmbeddedRecords
@@ -16,7 +16,6 @@ from crdtsync.devtools.bench.adapters.table_copies import HubTwoWay
 
 AT_ONCE = 10_000  # rows in one transaction or query of the source
 BATCH = 200  # records in one batch of the direct writer
-LOG_BUCKET, EVENTS = "~hub", "events/"  # where the hub keeps its event log
 
 
 class SettledHub(HubTwoWay):
@@ -31,14 +30,6 @@ class SettledHub(HubTwoWay):
         self.target.arrival(ids, NEW, self.wait_for)
         self.settle()
         self.hub.stop()
-
-    def expire_events(self) -> None:
-        """Run the hub until retention has emptied its event log, as it does a day after the last change."""
-        hub_file = 'hub.retention.events = "1s"\n' + self.hub_file()
-        with closing(HubProcess(self.directory, hub_file)) as hub:
-            hub.wait_until_idle()
-            hub.wait_for(lambda: next(iter(hub.client.bucket(LOG_BUCKET).keys(EVENTS)), None) is None)
-            hub.stop()
 
 
 class DirectOrders(Adapter):

@@ -22,10 +22,8 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import same
 
-UNITS = {
-    "size": Unit("B", what="size of the compacted table per record, without the change log and the event log"),
-    "with_events": Unit("B", what="the same before the hub's event log has expired"),
-}
+UNITS = {"size": Unit("B", what="size of the compacted table per record, without the change log")}
+LOG_BUCKET, EVENTS = "~hub", "events/"  # where the hub keeps its event log
 CHANGE_LOG = "~hub/changes/"
 DELETED_AT_ONCE = 500
 POLL_SECONDS = 0.5  # several times the intervals below
@@ -42,16 +40,14 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 def measure(task: Task, params: Params) -> Sample:
     """Take one sample."""
     ids, store = range(params.records), task.place / "node"
-    figures, checks = {}, []
+    checks = []
     with closing(open_adapter(task.system, task.place)) as system:
         system.fill(ids)
         if isinstance(system, SettledHub):
-            figures["with_events"] = compacted_bytes(store) / len(ids)
-            system.expire_events()
             checks.append(Check("both tables are equal", system.source.contents() == system.target.contents()))
-        figures["size"] = compacted_bytes(store) / len(ids)
+        size = compacted_bytes(store) / len(ids)
         checks += _check_records(store, system.source, ids)
-    return Sample(figures, checks)
+    return Sample({"size": size}, checks)
 
 
 def compacted_bytes(store: Path) -> int:
@@ -85,7 +81,9 @@ def _check_records(store: Path, source: Orders, ids: range) -> list[Check]:
     with crdtsync.open(store) as node:
         count = sum(1 for _ in node.keys(f"{ENTITY}:"))
         found = [node.get(f"{ENTITY}:{id}") for id in some]
+        events = list(node.bucket(LOG_BUCKET).keys(EVENTS))
     return [
+        Check("the event log is empty", not events, f"{len(events)} rows"),
         Check("every row is a record", count == len(ids), f"{count} of {len(ids)}"),
         same("the store has the records", found, [source.rows(range(id, id + 1))[0] for id in some]),
     ]
