@@ -7,6 +7,8 @@ import logging
 import os
 import signal
 from collections.abc import Generator, Iterator
+from pathlib import Path
+from unittest import mock
 
 import hypothesis
 import pytest
@@ -14,6 +16,7 @@ from hypothesis.internal.conjecture import providers
 
 import crdtsync
 from crdtsync import kernels
+from crdtsync.storage.wal import mmap_disk
 from tests.dialer import FakeDialer
 from tests.lengths import cases
 
@@ -29,6 +32,7 @@ PACKAGES_WITH_CONSTANTS = ("datatypes", "handles", "kernels", "rows", "transport
 FOLDERS_WITH_CONSTANTS = tuple(f"{crdtsync.__path__[0]}/{name}/" for name in PACKAGES_WITH_CONSTANTS)
 providers.is_local_module_file = lambda path: path.startswith(FOLDERS_WITH_CONSTANTS)
 
+FOLDERS_WITH_WRITTEN_SEGMENTS = [Path(__file__).with_name(name) for name in ("storage", "system")]
 
 # gRPC's fork handlers crash about one forked child in three with a segfault if other threads are in a call.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -59,6 +63,19 @@ def root_logger() -> Iterator[logging.Logger]:
     yield root
     root.handlers = handlers
     root.setLevel(level)
+
+
+@pytest.fixture(autouse=True)
+def unwritten_segments(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Spares each store in the test's process the 16 MiB of zeros that only make its later syncs faster.
+
+    The tests of storage and of whole systems write them, and so does every other process.
+    """
+    if any(map(request.path.is_relative_to, FOLDERS_WITH_WRITTEN_SEGMENTS)):
+        yield
+        return
+    with mock.patch.object(mmap_disk, "write_zeros", os.ftruncate):
+        yield
 
 
 def pytest_report_header() -> str:
