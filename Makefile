@@ -12,7 +12,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-long test-long-store test-long-hub test-long-pure test-long-simulator test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect collect-store collect-hub lint mypy types docs proto-check proto build env clean
+.PHONY: demo demo-flights check test test-hub test-client test-alone test-pure test-simulator test-long test-long-store test-long-hub test-long-pure test-long-simulator test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect collect-store collect-hub lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) PACKAGES=$(VENV)/.demo $(VENV)/.kernels $(VENV)/.groceries
@@ -104,11 +104,12 @@ collect-store collect-hub: $(VENV)/.kernels $(VENV)/.packages
 ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 ALONE := tests/storage/test_lack_of_memory.py
 HUB := tests/deploy tests/hub
+SIMULATOR := tests/devtools/hub_sim
 OUTSIDE_THE_HUB := $(addprefix --ignore ,$(HUB) $(ALONE))
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries lint types proto-check collect
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 5 --dist worksteal $(OUTSIDE_THE_HUB)
-	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-client test-alone test-pure
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 5 --dist worksteal $(OUTSIDE_THE_HUB) --ignore $(SIMULATOR)
+	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-client test-alone test-pure test-simulator
 
 # tests/hub/conftest.py groups the tests that share a server.  `.ci/servers` installs the servers; without one, its tests skip.
 # By default the files with a few slow tests would start last, and leave the other workers idle.
@@ -134,6 +135,10 @@ test-alone: $(VENV)/.kernels $(VENV)/.packages
 
 test-pure: $(VENV)/.packages
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(ON_PURE:%=tests/%)
+
+# It uses the processor while the hub's other tests wait for their servers.
+test-simulator: $(VENV)/.kernels $(VENV)/.packages
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(SIMULATOR)
 
 # Build the kernels with AddressSanitizer and UBSan in a copy of the tree, and feed them valid and invalid bytes.
 SANITIZED := .sanitized
@@ -169,7 +174,6 @@ MORE_ON_PURE := $(addprefix tests/,handles released service storage transport no
 	$(addprefix --ignore ,$(ON_PURE:%=tests/%) $(ALONE))
 endif
 LONG_TESTS := ALL_CASES=1 CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m '$(LONG_MARKS)' --timeout 7200
-SIMULATOR := tests/devtools/hub_sim
 test-long:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
 	@$(MAKE) --no-print-directory --keep-going -j1 $(LONG_PARTS)
