@@ -37,6 +37,15 @@ class Site:
         is_postgres = self.kind == "postgres"
         return Postgres(system, self.server.dsn(name)) if is_postgres else MariaDB(system, self.server.url(name))
 
+    def until_log_is_released(self, db):
+        """Until only the rows show what has happened so far.  MariaDB keeps its log."""
+        if self.kind == "sqlite":
+            until(lambda: not db(f"SELECT seq FROM crdtsync_{db.name}_changes"))
+        elif self.kind == "postgres":
+            ((end,),) = db("SELECT pg_current_wal_flush_lsn()::text")
+            slot = "pg_replication_slots WHERE database = current_database()"
+            until(lambda: db(f"SELECT slot_name FROM {slot} AND confirmed_flush_lsn >= '{end}'"))
+
     def dump(self, db):
         if self.kind == "sqlite":
             db(f"VACUUM INTO '{(path := self.folder / 'dump')}'")
@@ -166,6 +175,8 @@ def test_after_the_hubs_restore_an_edit_in_a_log_wins_against_a_value_that_only_
         office.add("Cleo", "Dev")
         until_names(both, "Ida", "Cleo", "Dev")
         until_healthy(running)
+        for db in both:
+            site.until_log_is_released(db)
     till("UPDATE customers SET name = 'Late' WHERE name = 'Ida'")
     till("UPDATE customers SET name = 'Later' WHERE name = 'Cleo'")
     with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:

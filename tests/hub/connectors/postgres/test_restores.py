@@ -46,6 +46,8 @@ def own():
 def insert(database, stream, sku):
     database.run("INSERT INTO products (sku) VALUES (%s)", [sku])
     (event,) = stream.take(1)
+    if stream.page.unfinished:  # the position is before the row until its COMMIT is read
+        stream.until(lambda page: not page.unfinished)
     assert event.data["sku"] == sku
     return event
 
