@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 import threading
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
@@ -112,5 +113,10 @@ def summary(totals: Totals, flow: str = "", direction: str = "") -> dict[str, An
 
 def by_flow(totals: Totals) -> Iterator[dict[str, Any]]:
     """The summary of each flow and direction."""
+    of_flow: dict[str, Totals] = defaultdict(Totals)
+    for key, number in totals.outcomes.items():
+        of_flow[key[0]].outcomes[key] = number
+    for (flow, stage), histogram in totals.latencies.items():
+        of_flow[flow].latencies[flow, stage] = histogram
     for flow, direction in sorted({key[:2] for key in totals.outcomes}):
-        yield {"flow": flow, "direction": direction, **summary(totals, flow, direction)}
+        yield {"flow": flow, "direction": direction, **summary(of_flow[flow], flow, direction)}

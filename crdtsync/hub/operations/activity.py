@@ -22,11 +22,14 @@ def activity(store: State, minutes: int = 30) -> Row:
     for start in last_two:
         metrics.add(recent, found[start])
     flows = list(metrics.by_flow(recent))
+    counts = {
+        (start, row["flow"], row["direction"]): row["count"]
+        for start in last_two
+        for row in metrics.by_flow(found[start])
+    }
     for row in flows:
         row["per_second"] = round(row["count"] / (now - last_two[0]), 3)
-        row["by_minute"] = {
-            instant(start): metrics.summary(found[start], row["flow"], row["direction"])["count"] for start in last_two
-        }
+        row["by_minute"] = {instant(start): counts.get((start, row["flow"], row["direction"]), 0) for start in last_two}
     return {
         "time": instant(now),
         "recent": _totals(recent),
