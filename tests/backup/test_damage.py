@@ -15,6 +15,7 @@ from crdtsync.backup import content, framing, restore, verify
 from crdtsync.backup.reader import Backup
 from crdtsync.errors import BackupDamaged, BackupMismatch, UnsupportedFormat
 from tests.backup.helpers import SECONDS, opened, tombstones_collected
+from tests.lengths import first_few
 from tests.system.integration.waiting import until
 
 
@@ -51,7 +52,7 @@ def assert_rejected(path: Path, others: list[Path]) -> None:
     assert not target.exists() or [entry.name for entry in target.iterdir()] == ["lock"]
 
 
-@pytest.mark.parametrize("which", [0, 1])
+@pytest.mark.parametrize("which", first_few([0, 1]))
 def test_file_truncated_at_any_byte_is_rejected(files: tuple[Path, Path], tmp_path: Path, which: int) -> None:
     data, others = files[which].read_bytes(), list(files[:which])
     for length in range(len(data)):
@@ -64,7 +65,7 @@ def test_file_truncated_at_any_byte_is_rejected(files: tuple[Path, Path], tmp_pa
     assert_rejected(tmp_path / "b", others)
 
 
-@pytest.mark.parametrize("which", [0, 1])
+@pytest.mark.parametrize("which", first_few([0, 1]))
 def test_bit_flip_at_any_byte_is_rejected(files: tuple[Path, Path], tmp_path: Path, which: int) -> None:
     rng, data, others = random.Random(which), files[which].read_bytes(), list(files[:which])
     for at in range(len(data)):

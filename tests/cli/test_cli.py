@@ -16,6 +16,7 @@ from crdtsync import open as open_node
 from crdtsync.cli import main as cli
 from crdtsync.errors import JoinError, StoreDamaged
 from tests.cli.running import environment
+from tests.lengths import first_few
 
 
 def crdtsync(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -144,7 +145,7 @@ def on_terminal(*arguments: str, **variables: str) -> bytes:
     return shown
 
 
-@pytest.mark.parametrize("arguments", [["config", "show"], ["check", "."]])
+@pytest.mark.parametrize("arguments", first_few([["config", "show"], ["check", "."]]))
 def test_colours_respect_no_color_and_dumb_terminals(tmp_path: Path, arguments: list[str]) -> None:
     assert b"\x1b[1m" in on_terminal(*arguments)
     for variables in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):

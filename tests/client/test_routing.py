@@ -87,6 +87,7 @@ def test_asyncio_client_follows_a_move(split: Split) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_bucket_moves_while_a_client_writes(split: Split) -> None:
     client, stop = split.connect("a"), threading.Event()
     bucket, written, errors = client.bucket("west-1"), {"single": 0, "streamed": 0}, list[Exception]()

@@ -26,6 +26,7 @@ from crdtsync.rows.txn import Verb
 from tests.datatypes.models import MODELS, Caller, Refused, Slots, Visible
 from tests.datatypes.replica import Replica
 from tests.laws import seeds
+from tests.lengths import first_few
 
 SCHEDULES = seeds(270)
 STEPS = 70
@@ -259,7 +260,7 @@ def check(author: Author, history: list[Operation], places: Sequence[keys.Place]
         assert author.replica.value(place) == expected(seen, place), (place.prefix, seen)
 
 
-@pytest.mark.parametrize("seed", SCHEDULES)
+@pytest.mark.parametrize("seed", first_few(SCHEDULES, 30))
 def test_replica_value_matches_the_reference_model(seed: int) -> None:
     rng = random.Random(seed)
     authors = [Author(actor) for actor in MEMBERS]

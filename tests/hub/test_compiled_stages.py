@@ -77,7 +77,7 @@ def hub_file(name, direction="in", other=""):
     return parse(f"[entities.item]\n{entity}" + system("a") + system("b") + flow("a", direction, options) + other)
 
 
-@pytest.mark.parametrize("name", FLOWS)
+@pytest.mark.parametrize("name", first_few(FLOWS, 2))
 @settings(max_examples=cases(150))
 @given(events=st.lists(EVENTS, max_size=6))
 def test_reading_and_mapping(name, events):

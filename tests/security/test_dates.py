@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 import crdtsync
 from crdtsync.errors import CertificateError, Offline
 from crdtsync.security.issue import Pair
+from tests.lengths import first_rows
 from tests.security.support import QUICK, authority, edge_pair, node_pair, open_node, settings, until, write
 
 DAY = 86_400
@@ -45,7 +46,7 @@ class Till:
 
 @pytest.mark.parametrize(
     ("file", "dates", "reason"),
-    [("tls_cert", EXPIRED, "expired"), ("tls_cert", EARLY, "not valid before"), ("tls_ca", EXPIRED, "CA")],
+    first_rows([("tls_cert", EXPIRED, "expired"), ("tls_cert", EARLY, "not valid before"), ("tls_ca", EXPIRED, "CA")]),
 )
 def test_it_sells_offline_and_links_after_a_renewal(
     tmp_path: Path, file: str, dates: tuple[float, float], reason: str

@@ -43,6 +43,7 @@ def test_alerts_fire_when_they_should() -> None:
     assert "SUCCESS" in promtool("test", "rules", str(TESTS), str(DAILY_TESTS))
 
 
+@pytest.mark.long
 def test_alert_tests_fail_on_a_weakened_rule(tmp_path: Path) -> None:
     weakened = RULES.read_text().replace("> 3600", "> 360000")
     (tmp_path / "blunt.yml").write_text(weakened)

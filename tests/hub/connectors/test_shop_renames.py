@@ -10,6 +10,7 @@ from tests.hub.connectors.shopify_support import stand_in
 from tests.hub.contract import SECONDS
 from tests.hub.helpers import ready, rows
 from tests.hub.renaming import QUICK, SQLite
+from tests.lengths import first_few
 from tests.system.integration.waiting import until
 
 
@@ -67,7 +68,7 @@ def titles(store):
     return {sku: product["title"] for sku, product in store.shop.products().items()}
 
 
-@pytest.mark.parametrize("direction", ["out", "both"])
+@pytest.mark.parametrize("direction", first_few(["both", "out"]))
 def test_products_swap_their_skus(hub, erp, store, direction):
     running, before = start(hub, erp, store, direction), store.ids()
     for old, new in ("AX", "BA", "XB"):

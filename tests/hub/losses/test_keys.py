@@ -3,6 +3,7 @@
 import pytest
 
 from tests.hub.losses.site import execute, flow, rows
+from tests.lengths import first_few
 
 PEOPLE = "CREATE TABLE people (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, city TEXT)"
 ORDERS = "CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, person INTEGER REFERENCES people, item TEXT)"
@@ -35,7 +36,7 @@ def offices(site):
     return office, till
 
 
-@pytest.mark.parametrize("restored", ["office", "till"])
+@pytest.mark.parametrize("restored", first_few(["office", "till"]))
 @pytest.mark.parametrize("keeps", [True, False], ids=["the lost row is kept", "it is deleted"])
 def test_an_id_that_is_reused_before_the_hub_is_back_is_a_new_record(site, offices, restored, keeps):
     database = site.network[restored]
