@@ -29,6 +29,7 @@ from crdtsync.hub.outbound import settled as outbound
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.records.settling import essentials
+from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
 from crdtsync.hub.store import state
@@ -195,6 +196,9 @@ class Run:
 
 @pytest.fixture
 def play(monkeypatch):
+    # Format 1 cannot note the fields that a record had before it was deleted, so only format 2 would clear them.
+    monkeypatch.setattr(Merged, "dropped_fields", [])
+
     def play(seed, name, format):
         clock = Clock()
         monkeypatch.setattr(SYSTEM_CLOCK, "time", clock.time)
