@@ -129,14 +129,18 @@ def test_a_move_by_dump_takes_one_answer_and_copies_nothing_twice(site, hub):
 
 def test_an_older_dump_in_a_running_source_is_a_restore(site, hub):
     erp, copy = site.new("erp"), site.new("copy")
+    erp.settings = erp.settings.partition("\nslot = ")[0]  # the hub replaces only a slot that it has named itself
     running = copying(hub, erp, copy)
     dump, before = site.dump(erp), known.load(running.pipeline.state, "erp").counter
     erp.add("Ben")
     until_names([copy], "Ada", "Ben")
     until(lambda: erp.add("Eve") and known.load(running.pipeline.state, "erp").left > before)
     site.load(erp, dump)
-    until(lambda: conflicts(running))
-    assert all_conflicts(running) == ["restore"] and "Ben" in copy.names()
+    until(lambda: [row["kind"] for row in conflicts(running)] == ["restore"])
+    # MariaDB loads no dump in one transaction.  A hub that looks while its mark is missing asks until it is back.
+    passing = ["identity"] if site.kind == "mariadb" else []
+    assert all_conflicts(running) in (["restore"], [*passing, "restore"])
+    assert "Ben" in copy.names()
 
 
 def test_a_restored_hub_reverts_nothing(site, hub, tmp_path):

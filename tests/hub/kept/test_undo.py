@@ -33,6 +33,14 @@ NAME = 'map = { name = "name" }'
 SERVERS = [pytest.param(kind, marks=pytest.mark.long) for kind in ("postgres", "mariadb")]
 
 
+def moment():
+    """A time between the earlier and the later changes, which SQLite dates to the millisecond."""
+    clock.sleep(0.01)
+    now = clock.time()
+    clock.sleep(0.01)
+    return now
+
+
 @pytest.fixture
 def erp(database):
     made = database("sqlite", "erp")
@@ -285,7 +293,7 @@ def test_two_ways_with_local_ids_double_nothing(database, hub, tmp_path, request
     def everything():
         return {name: sorted(till.run(f"SELECT * FROM {name}")) for name in ("customer", "sale", "receipt", "visit")}
 
-    before, began, source = everything(), clock.time(), next(iter(running.config.systems))
+    before, began, source = everything(), moment(), next(iter(running.config.systems))
     office.run("DELETE FROM customer WHERE name = 'bob'")
     has(till, "SELECT name FROM customer", [("ann",)])
     until(lambda: sum(change["kind"] == "delete" for change in changes(running)) == 3)
@@ -338,7 +346,7 @@ def test_two_ways_with_shared_ids_get_the_values_of_the_undo(database, hub, requ
     request.addfinalizer(running.stop)
     has(till, "SELECT count(*) FROM note", [(2,)])
     till.run("UPDATE item SET shelf = 'top'", "UPDATE note SET line = 'x'")
-    before, began = (till.run(ITEMS), till.run(NOTES)), clock.time()
+    before, began = (till.run(ITEMS), till.run(NOTES)), moment()
     office.run("UPDATE item SET name = 'oops' WHERE id = 1")
     has(till, "SELECT name FROM item WHERE id = 1", [("oops",)])
     office.run("DELETE FROM item")
