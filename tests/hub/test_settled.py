@@ -28,8 +28,8 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.outbound import settled as outbound
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.records.settling import essentials
 from crdtsync.hub.records.merged import Merged
+from crdtsync.hub.records.settling import essentials
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.runtime.merging import service_writes
 from crdtsync.hub.store import state
