@@ -6,6 +6,7 @@ one checkout.  It creates a customer whom the hub lacks, and never changes one.
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Any
 
 from msgspec.structs import replace
@@ -80,7 +81,8 @@ class Customers:
         if record.merged.exists or record.merged.erased or not is_new:
             return None
         record.links[self._route.link_prefix] = Link()  # so that all of the snapshot is an edit
-        return replace(arrival, time=max(work.clock.time(), record.merged.deleted_at + TICK))
+        creation = dataclasses.replace(arrival.event, type="insert")  # or it would pass for an edit of an old row
+        return replace(arrival, event=creation, time=max(work.clock.time(), record.merged.deleted_at + TICK))
 
     def _owns_account(self, key: str, who: Identity) -> bool:
         """An order can have another person's address than its account has.  So the account's own event decides."""
