@@ -713,3 +713,11 @@ class TestHistory(SinkContract):
     @pytest.fixture
     def target(self, db, erp):
         return History(db, erp)
+
+
+def test_a_page_does_not_end_after_the_first_rows_of_a_transaction_because_its_time_is_up(db, monkeypatch):
+    monkeypatch.setattr("crdtsync.hub.connectors.postgres.replication.IDLE_SECONDS", 0)
+    stream = db.stream()
+    for first in range(0, 4500, 900):
+        db.run(f"INSERT INTO products (sku) SELECT 'P' || n FROM generate_series({first}, {first + 899}) n")
+        assert len(stream.until(lambda page: page.events).events) == 900

@@ -33,6 +33,7 @@ PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one r
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20
 FINISHING_MESSAGES = 20  # that a full page takes on top, so that it mostly ends with a COMMIT
+FINISHING_SECONDS = 2.0  # that a page waits on top for the rest of a transaction, whose first rows would pass a brake
 CONFIRM_SECONDS = 1.0
 LOOK_SECONDS = 1.0  # how often to look at the end of the log and at the catalog
 LOOK_SECONDS_PER_TABLE = 0.015  # the same for many tables
@@ -184,7 +185,9 @@ class Replication:
 
         def waits() -> bool:
             self._note_keepalive()
-            return (decoder.in_transaction or not decoder.events) and self._await_data(deadline)
+            if decoder.in_transaction:
+                return self._await_data(deadline + FINISHING_SECONDS)
+            return not decoder.events and self._await_data(deadline)
 
         read = partial(read_page, self.cursor.read_message, waits, decoder, self.confirmed, stored)
         try:
