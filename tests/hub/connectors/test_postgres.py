@@ -721,3 +721,18 @@ def test_a_page_does_not_end_after_the_first_rows_of_a_transaction_because_its_t
     for first in range(0, 4500, 900):
         db.run(f"INSERT INTO products (sku) SELECT 'P' || n FROM generate_series({first}, {first + 899}) n")
         assert len(stream.until(lambda page: page.events).events) == 900
+
+
+def test_nor_after_the_first_row_of_one_that_began_before_the_last_confirmation(db, monkeypatch):
+    stream = db.stream()
+    slow = db.begin("INSERT INTO products (sku) SELECT 'P' || n FROM generate_series(1, 900) n")
+    db.run("CREATE TABLE noise (n integer)")
+    ((end,),) = db.run("SELECT pg_current_wal_flush_lsn() - '0/0'")
+    monkeypatch.setattr("crdtsync.hub.connectors.postgres.replication.CONFIRM_SECONDS", 0)
+    stream.until(lambda page: page.position and page.position["lsn"] >= end)
+    monkeypatch.setattr("crdtsync.hub.connectors.postgres.replication.CONFIRM_SECONDS", 600)
+    stream.until(lambda page: True)
+    db.run("INSERT INTO noise VALUES (1)")
+    stream.until(lambda page, until=time.monotonic() + 0.5: time.monotonic() > until)
+    slow.commit()
+    assert len(stream.until(lambda page: page.events).events) == 900

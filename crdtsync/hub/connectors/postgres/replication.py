@@ -189,18 +189,28 @@ class Replication:
                 return self._await_data(deadline + FINISHING_SECONDS)
             return not decoder.events and self._await_data(deadline)
 
-        read = partial(read_page, self.cursor.read_message, waits, decoder, self.confirmed, stored)
+        read = partial(read_page, self.cursor.read_message, waits, decoder, self.confirmed)
+        limits = (PAGE_MESSAGES, PAGE_EVENTS, PAGE_BYTES)
         try:
-            is_full = read((PAGE_MESSAGES, PAGE_EVENTS, PAGE_BYTES))
+            is_full = read(stored, limits)
+            if stored is not None and decoder.lsn > stored and self._has_only_a_first_row():
+                stored = decoder.lsn  # keepalives have moved it, so there is no earlier transaction to store first
+                is_full = read(stored, limits)
             for _ in range(FINISHING_MESSAGES if len(decoder.events) >= PAGE_EVENTS else 0):
                 if not (is_full and decoder.in_transaction):
                     break
-                is_full = read((1, PAGE_EVENTS, PAGE_BYTES))
+                is_full = read(stored, (1, PAGE_EVENTS, PAGE_BYTES))
             return is_full
         except errors.UndefinedObject:
             self.close()
             self.publication.drop_old_slot()
             raise Unavailable("The publication was missing for a while, so the hub replaces its slot.") from None
+
+    def _has_only_a_first_row(self) -> bool:
+        """Whether the page has one event, which is of the transaction that is being read."""
+        decoder, events = self.decoder, self.decoder.events
+        is_one = decoder.in_transaction and len(events) == 1
+        return is_one and lsn_of(events[0].version, self.position.offset) >= decoder.lsn
 
     def _note_keepalive(self) -> None:
         """Advance past log that has nothing for the hub, which the slot would otherwise retain."""
