@@ -723,7 +723,7 @@ def test_a_page_does_not_end_after_the_first_rows_of_a_transaction_because_its_t
         assert len(stream.until(lambda page: page.events).events) == 900
 
 
-def test_nor_after_the_first_row_of_one_that_began_before_the_last_confirmation(db, monkeypatch):
+def test_a_page_keeps_the_first_row_of_a_slow_transaction_with_the_others(db, monkeypatch):
     stream = db.stream()
     slow = db.begin("INSERT INTO products (sku) SELECT 'P' || n FROM generate_series(1, 900) n")
     db.run("CREATE TABLE noise (n integer)")
@@ -733,6 +733,7 @@ def test_nor_after_the_first_row_of_one_that_began_before_the_last_confirmation(
     monkeypatch.setattr("crdtsync.hub.connectors.postgres.replication.CONFIRM_SECONDS", 600)
     stream.until(lambda page: True)
     db.run("INSERT INTO noise VALUES (1)")
-    stream.until(lambda page, until=time.monotonic() + 0.5: time.monotonic() > until)
+    for _ in range(2):  # a keepalive moves the stream past its stored position
+        stream.until(lambda page: True)
     slow.commit()
     assert len(stream.until(lambda page: page.events).events) == 900
