@@ -125,7 +125,7 @@ class People:
                 self._put({f"k/{key}": replace(person, marks={})})
 
     def note_forgotten(self, key: str, mark: str) -> None:
-        """A database has a row under a key that a restored hub lacks.  Whoever comes with its values gets that key."""
+        """A database has a row under a key that a restored hub lacks.  A customer with its values gets that key."""
         self._put({f"m/{mark}": key})
 
     def unused_key(self, wanted: str, mark: str) -> str:
