@@ -1,14 +1,5 @@
 # Start with `make demo` and `make test`; `make check` is the quick one. Each sets up what it needs in .venv.
-
-# pyenv builds Python without optimisations, which slows everything. The distribution's Python then takes its place, if it
-# has the same minor version and can build the kernels. PYTHON=... chooses any other.
-VERSION_IF_SLOW := import sys, sysconfig; \
-	"--enable-optimizations" in str(sysconfig.get_config_var("CONFIG_ARGS")) or print(*sys.version_info[:2], sep=".")
-HAS_VERSION_AND_HEADERS := import ensurepip, os, sys, sysconfig; \
-	assert sys.argv[1] == sysconfig.get_python_version() and os.path.exists(sysconfig.get_path("include") + "/Python.h")
-PYTHON ?= $(shell /usr/bin/python3 -c '$(HAS_VERSION_AND_HEADERS)' "$$(python3 -c '$(VERSION_IF_SLOW)')" 2> /dev/null \
-	&& echo /usr/bin/python3 || echo python3)
-
+PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check -q
