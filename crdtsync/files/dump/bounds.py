@@ -11,7 +11,8 @@ from crdtsync.errors import InvalidValue
 LINE_BYTES_MAX = 2**28  # default of `--line-bytes-max` for a set or a dump, which is written in several batches
 ROW_BYTES_MAX = 2**25  # and for anything else; JSON can take six times the bytes of the value
 CONTAINERS_MAX = 2**20  # lists and dicts for each ROW_BYTES_MAX of the limit; each takes a byte or more of a value
-CONTAINER = re.compile(r'(?:[^"\[{]++|"(?:[^"\\]++|\\.)*+"|\{"\$(?:tuple|frozenset)": ?\[|\{(?="\$(?!dict)))*+[\[{]')
+# The group is atomic for Python before 3.11.5, whose possessive repeats keep what a failed attempt has consumed.
+CONTAINER = re.compile(r'(?>[^"\[{]++|"(?:[^"\\]++|\\.)*+"|\{"\$(?:tuple|frozenset)": ?\[|\{(?="\$(?!dict)))*+[\[{]')
 
 
 class _Typed(msgspec.Struct):
