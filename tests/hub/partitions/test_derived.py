@@ -113,7 +113,7 @@ def test_a_partition_that_is_slow_with_its_page_deletes_nothing(crdtsync_cluster
 
     def take_late(self, parcel, worker):
         assert not any(event.data["id"] == new for event in parcel.page.events) or may_take.wait(60)
-        take(self, parcel, worker)
+        return take(self, parcel, worker)
 
     monkeypatch.setattr(ParcelReader, "_take", take_late)
     monkeypatch.setattr("crdtsync.hub.derived.deriver.BEHIND_SECONDS", 0.5)
