@@ -38,7 +38,9 @@ QUIET_SECONDS = 3.0  # after which a reload, or a burst of deletions, counts as 
 QUIET_WAIT_MAX = 30.0  # s; a table that is written all the time never becomes quiet
 RETRY_SECONDS_MAX = 60.0
 REST_FACTOR = 50  # times as long as the search for the next flow has taken
-MANY_DUE, PAUSE_IF_MANY = 60, 0.5  # flows, and s between their passes.  Small tables would use the whole budget
+# While more than MANY_DUE flows are due, regular passes are spaced out, or small tables would use the whole budget.
+MANY_DUE = 60
+PAUSE_IF_MANY = 0.5  # s between those passes
 
 
 class Verifier:

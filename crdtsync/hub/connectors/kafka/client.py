@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 DEFAULT_GROUP = "crdtsync"
 MECHANISM, MECHANISM_ALIAS = "sasl.mechanism", "sasl.mechanisms"  # librdkafka takes both
-# A consumer commits only what it is told to, and creates no topic.
+# No automatic commits of offsets, and no automatic creation of topics.
 MANUAL_CONSUMER = {
     "enable.auto.commit": False,
     "enable.auto.offset.store": False,

@@ -33,7 +33,8 @@ PAGE_MESSAGES = 3000  # with BEGIN and COMMIT, PAGE_EVENTS transactions of one r
 PAGE_EVENTS = 1000
 PAGE_BYTES = 8 << 20
 FINISHING_MESSAGES = 20  # that a full page takes on top, so that it mostly ends with a COMMIT
-FINISHING_SECONDS = 2.0  # that a page waits on top for the rest of a transaction, whose first rows would pass a brake
+# Extra wait for the rest of a transaction.  In a page of their own, the first rows of a DELETE would pass the brake.
+FINISHING_SECONDS = 2.0
 CONFIRM_SECONDS = 1.0
 LOOK_SECONDS = 1.0  # how often to look at the end of the log and at the catalog
 LOOK_SECONDS_PER_TABLE = 0.015  # the same for many tables
