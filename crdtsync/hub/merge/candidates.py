@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from crdtsync.hub.links.edit import BLANK, EXISTS, NEVER, Edit
+from crdtsync.hub.links.edit import BLANK, COPIED, EXISTS, NEVER, Edit
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
 from crdtsync.hub.records.merged import Merged, Winner
 from crdtsync.hub.records.record import Record
@@ -23,7 +23,7 @@ def _candidate(system: str, link: str, edit: Edit) -> Candidate:
 
 
 def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Candidate]:
-    """Oldest first.  Of equal times, the earlier editor comes last."""
+    """Oldest first.  Of equal times, an edit follows the value that it replaced; else the earlier editor comes last."""
     found = [_candidate(system, link, edits[name]) for system, link, edits in reversed(editors) if name in edits]
     if (decision := merged.decisions.get(name)) is not None:
         found = [one for one in found if one.time > decision.replaced.get(one.link, NEVER)]
@@ -32,7 +32,16 @@ def candidates_of(merged: Merged, editors: list[Editor], name: str) -> list[Cand
         found = [one for one in found if one.time > merged.deleted_at]
     if len(found) > 1:
         found = sorted([one for one in found if one.time != BLANK] or found[-1:], key=lambda one: one.time)
+    if len(found) > 1 and name != EXISTS and _has_replaced(found[-2], found[-1]):
+        found[-2:] = found[-1], found[-2]
     return found
+
+
+def _has_replaced(edit: Candidate, other: Candidate) -> bool:
+    """Whether only their values show that `edit` came after `other`, as when a log has whole seconds."""
+    if edit.time != other.time or edit.time <= COPIED or other.link == RESOLUTION:
+        return False
+    return edit.old is not None and edit.old == other.value and other.old != edit.value
 
 
 def set_winner(record: Record, name: str, candidate: Candidate) -> None:

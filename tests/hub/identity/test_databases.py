@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import time
 from contextlib import ExitStack
 
 import pytest
@@ -176,14 +177,16 @@ def test_after_the_hubs_restore_an_edit_in_a_log_wins_against_a_value_that_only_
     with crdtsync.open(tmp_path / "node") as node, hub(text, node=node) as running:
         till("UPDATE customers SET name = 'Eva'")
         until_names(both, "Eva")
-        office("UPDATE customers SET name = 'Ida'")
-        office.add("Cleo", "Dev")
+        # MariaDB's log has whole seconds, and the remaining edits all get the same one.
+        now = f"SET STATEMENT timestamp = {int(time.time())} FOR " if site.kind == "mariadb" else ""
+        office(f"{now}UPDATE customers SET name = 'Ida'")
+        office(f"{now}INSERT INTO customers (name) VALUES ('Cleo'), ('Dev')")
         until_names(both, "Ida", "Cleo", "Dev")
         until_healthy(running)
         for db in both:
             site.until_log_is_released(db)
-    till("UPDATE customers SET name = 'Late' WHERE name = 'Ida'")
-    till("UPDATE customers SET name = 'Later' WHERE name = 'Cleo'")
+    till(f"{now}UPDATE customers SET name = 'Late' WHERE name = 'Ida'")
+    till(f"{now}UPDATE customers SET name = 'Later' WHERE name = 'Cleo'")
     with crdtsync.open(tmp_path / "older") as node, hub(text, node=node) as running:
         until_names(both, "Late", "Later", "Dev")
         until_healthy(running)
