@@ -39,6 +39,7 @@ nav:
   - Guide:
       - guide/getting-started.md
       - guide/demo.md
+      - guide/store.md
       - guide/embedding.md
       - guide/types.md
       - guide/cluster.md
@@ -96,6 +97,7 @@ nav:
       - guide/troubleshooting.md
       - examples.md
   - Reference:
+      - reference/install.md
       - reference/python-api.md
       - reference/cli.md
       - reference/settings.md

@@ -75,8 +75,8 @@ def test_the_cluster_of_three(shell: Callable[[str], Done]) -> None:
 
 
 def test_the_first_node_and_its_backup(shell: Callable[[str], Done]) -> None:
-    start, commands = blocks("getting-started.md", "sh")
-    (output,) = blocks("getting-started.md", "text")
+    start, commands = blocks("store.md", "sh")
+    (output,) = blocks("store.md", "text")
     with started([f"{start} --listen 127.0.0.1:0 --serve 127.0.0.1:0"]):
         assert shell(commands) == (0, output, "")
         backup = shell(blocks("backup.md", "sh")[0])
