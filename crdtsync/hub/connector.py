@@ -36,7 +36,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Literal
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.identities import Identity, Mark
@@ -48,6 +48,7 @@ from crdtsync.support.clock import SYSTEM_CLOCK, Clock
 if TYPE_CHECKING:
     from crdtsync.hub.kit.terms import Term
 
+T = TypeVar("T")
 IDLE_SECONDS = 0.25  # `stream` yields a page at least this often, so that the hub can pause or stop it
 
 
@@ -272,11 +273,12 @@ class Problem:
 class Notes:
     """Small values that all instances of a system's connector share.  The hub keeps them across restarts.
 
-    A crash can lose the latest.  Outside a hub, each instance has its own.
+    A crash can lose those since the last `sync`.  Outside a hub, each instance has its own.
     """
 
     def __init__(self) -> None:
         self._values: dict[str, Any] = {}
+        self._objects: dict[str, Any] = {}
 
     def get(self, name: str) -> Any:
         """None if there is no such note."""
@@ -285,6 +287,14 @@ class Notes:
     def put(self, name: str, value: Any) -> None:
         """None removes the note."""
         self._values[name] = value
+
+    def sync(self) -> None:
+        """Wait until the notes are on disk, in a cluster also on a standby's.  Raises Unavailable."""
+
+    def shared(self, name: str, make: Callable[[], T]) -> T:
+        """One object for all instances on this node, such as a request budget.  It is not stored, and needs a lock."""
+        found: T = self._objects[name] if name in self._objects else self._objects.setdefault(name, make())
+        return found
 
 
 class Connector:

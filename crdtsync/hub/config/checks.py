@@ -16,16 +16,19 @@ from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.waiting import pause
 from crdtsync.hub.leases.settings import mistakes as lease_mistakes
 from crdtsync.hub.logs import heartbeats
+from crdtsync.hub.logs.standbys import await_standby
 from crdtsync.hub.mapping.validation import load_schema, threshold
-from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Findings, Flow, HubConfig, Keys
+from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Findings, Flow, HubConfig, Keys, System
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
 from crdtsync.hub.tracing.settings import destination
 
 NAME = re.compile(r"[A-Za-z][\w-]{0,39}", re.ASCII)
 FLOW_NAME = re.compile(r"[\w.-]{1,180}")
+STANDBY_SECONDS = 60
 
 
 def new_connector(config: HubConfig, system: str) -> Connector:
@@ -43,8 +46,11 @@ def connector_can(config: HubConfig, system: str, *methods: str) -> bool:
 
 
 class StoredNotes(Notes):
-    def __init__(self, store: State, system: str) -> None:
+    def __init__(self, store: State, system: str, spec: System | None = None) -> None:
+        """With `spec`, `sync` waits for one of the system's standbys too."""
+        self._store, self._spec = store, spec
         self._rows, self._prefix = store.rows, f"{NOTES}{system}/"
+        self._objects = store.shared_objects.setdefault(system, {})
 
     def get(self, name: str) -> Any:
         return self._rows.get(self._prefix + short_digest(name))
@@ -55,6 +61,13 @@ class StoredNotes(Notes):
         elif self.get(name) is not None:
             self._rows.delete(self._prefix + short_digest(name))
 
+    def sync(self) -> None:
+        store, end = self._store, self._store.clock.monotonic() + STANDBY_SECONDS
+        store.node.sync()
+        if self._spec is not None and store.writer:  # a client cannot call the other nodes
+            for rest in await_standby(store, self._spec, store.bucket.token(), lambda: store.clock.monotonic() > end):
+                pause(rest, store.clock)
+
 
 def connector_with_state(config: HubConfig, system: str, store: State) -> Connector:
     """Like `new_connector`, for reading and writing records."""
@@ -62,7 +75,7 @@ def connector_with_state(config: HubConfig, system: str, store: State) -> Connec
     connector.clock = store.clock
     connector.stream_position = partial(store.rows.get, f"{POSITIONS}{system}/stream")
     connector.replicated_until = partial(heartbeats.replicated_until, store, connector.system)
-    connector.stored_notes = StoredNotes(store, system)
+    connector.stored_notes = StoredNotes(store, system, connector.system)
     connector.may_roll_back = lambda: store.rows.get(FORMAT_KEY, FORMAT) < 2
     connector.keeps_json_null = lambda flow: copies_json_null(config, flow) and not connector.may_roll_back()
     return connector

@@ -17,6 +17,10 @@ RESPONSE_BYTES_MAX = 64 << 20
 RETRY_AFTER_MAX = 3600
 
 
+class NotSent(Unavailable):
+    """A request has certainly had no effect, as when no connection was made.  So it is safe to repeat."""
+
+
 def check_url(name: str, url: str, *, insecure: bool = False) -> None:
     """For `Settings.__post_init__`: raises ValueError unless the URL is https, or http on loopback or by consent."""
     parts = urlsplit(url)
@@ -65,6 +69,7 @@ class HttpClient:
         import urllib3  # not with the module, which a hub between databases loads too
 
         self._failure = urllib3.exceptions.HTTPError
+        self._no_connection = urllib3.exceptions.ConnectTimeoutError  # a refusal and an unknown name are among these
         limits = urllib3.Timeout(connect=min(timeout, 10), read=timeout)
         self.pool = urllib3.PoolManager(
             ssl_context=_for_own_authority() if ca_file else None,
@@ -90,7 +95,9 @@ class HttpClient:
             content = response.read(RESPONSE_BYTES_MAX + 1)
         except self._failure as error:
             reason = str(error.__cause__ or error).replace(urlsplit(url).query or "\0", "...")
-            raise Unavailable(f"{method} {without_secrets(url)} failed: {reason}") from None
+            is_untrusted = any(isinstance(cause, ssl.SSLCertVerificationError) for cause in error.args)
+            kind = NotSent if is_untrusted or isinstance(error, self._no_connection) else Unavailable
+            raise kind(f"{method} {without_secrets(url)} failed: {reason}") from None
         if len(content) > RESPONSE_BYTES_MAX:
             response.close()
             raise Unavailable(

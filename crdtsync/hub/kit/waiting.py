@@ -2,9 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 
+from crdtsync.hub.connector import Unavailable
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
+
+STOP_LOOK_SECONDS = 0.25
+
+# Whether the current task is to end, because the hub stops or the node has lost its role.
+is_stopping: ContextVar[Callable[[], bool]] = ContextVar("is_stopping", default=lambda: False)
+
+
+def pause(seconds: float, clock: Clock = SYSTEM_CLOCK) -> None:
+    """Sleep without holding up a stop or a failover.  Raises Unavailable if the task is to end, even for 0 seconds."""
+    while not is_stopping.get()():
+        if seconds <= 0:
+            return
+        clock.sleep(min(seconds, STOP_LOOK_SECONDS))
+        seconds -= STOP_LOOK_SECONDS
+    raise Unavailable("The task is stopping.")
 
 
 def looks(seconds: float, longest_pause: float = 0.25, clock: Clock = SYSTEM_CLOCK) -> Iterator[None]:

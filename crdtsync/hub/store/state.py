@@ -206,6 +206,7 @@ class State:
         self.bucket = self.node.bucket(bucket)
         self.rows = Rows(self.bucket, self.clock)
         self.logs = Rows(self.node.bucket(self.log_name), self.clock)
+        self.shared_objects: dict[str, dict[str, Any]] = {}  # by system, in memory only; see `Notes.shared`
 
     @property
     def writer(self) -> str:

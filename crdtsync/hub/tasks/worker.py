@@ -18,6 +18,7 @@ from crdtsync.hub.identity.witnesses import Witnesses
 from crdtsync.hub.ids.translator import connect
 from crdtsync.hub.kit.connector_faults import ConnectorBug, describe
 from crdtsync.hub.kit.terms import current_term
+from crdtsync.hub.kit.waiting import is_stopping
 from crdtsync.hub.logs.stats import Stats
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.spec import Flow, HubConfig
@@ -198,6 +199,7 @@ class Worker(Task):
 
     def _run(self) -> Steps[None]:
         current_term.set(self.term)
+        is_stopping.set(lambda: self.stopping)
         while not self.stopping:
             try:
                 if self.lender is not None:

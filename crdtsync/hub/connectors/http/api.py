@@ -1,0 +1,136 @@
+"""Sends one request to a system's API: with its credentials, within its budget, and only to its host."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from functools import cached_property
+from urllib.parse import quote, quote_plus, unquote_plus, urlencode, urlsplit
+
+from crdtsync.hub.connector import Connector, Problem, Unavailable
+from crdtsync.hub.connectors.http.auth.endpoint import Tokens, missing_library
+from crdtsync.hub.connectors.http.auth.login import Login, LoginBelongsToHub
+from crdtsync.hub.connectors.http.auth.settings import basic
+from crdtsync.hub.connectors.http.budget import PATIENCE, RequestBudget
+from crdtsync.hub.connectors.httpclient import HttpClient, NotSent, Response, without_secrets
+
+__all__ = ["Api", "LoginBelongsToHub", "NotSent"]
+
+ATTEMPTS = 6  # of a throttled request
+FRESH_SECONDS = 60  # for which a new access token is taken to be valid, whatever the API answers
+SECRET_LENGTH_MIN = 4  # hiding anything shorter would garble a response
+
+
+class Api:
+    """It belongs to one instance of the connector.  The login and the budget are shared with the others."""
+
+    def __init__(self, connector: Connector) -> None:
+        self._connector, self._settings = connector, connector.settings
+        ca_file = self._settings.ca_file and str(connector.folder / self._settings.ca_file)
+        self._client = HttpClient(timeout=self._settings.timeout, ca_file=ca_file)
+        self._sent: Tokens | None = None  # with the last request
+
+    def problems(self) -> list[Problem]:
+        """For `Connector.validate`."""
+        advice = missing_library() if self._settings.oauth else ""
+        return [Problem(advice, key="oauth")] if advice else []
+
+    def request(
+        self, method: str, url: str, *,
+        headers: Mapping[str, str] | None = None, body: bytes | None = None, batch: bool = True,
+    ) -> Response:  # fmt: skip
+        """The response, whatever its status.  It is sent again after 401 with a new token, and after a short 429.
+
+        Raises Unavailable if there is no response, and NotSent if the request has certainly had no effect.
+        """
+        if urlsplit(url)[:2] != urlsplit(self._settings.url)[:2]:
+            raise NotSent(f"The API links to {without_secrets(url)}. Credentials are sent only to the host in `url`.")
+        clock, refused, attempt = self._connector.clock, None, 0
+        began = clock.monotonic()
+        while True:
+            self._wait_for_turn()
+            sent = {**self._settings.request_headers(), **self._authorization(refused), **(headers or {})}
+            response = self._client.request(method, self._with_keys(url), headers=sent, body=body, batch=batch)
+            if response.status == 401 and self._login is not None and refused is None:
+                refused = self._sent
+                continue
+            wait, attempt = self._throttled_for(method, response, attempt), attempt + 1
+            if wait:
+                self._budget.hold(wait)
+            # Outside a hub, the caller of a write decides whether to wait.
+            repeats = response.status == 429 and wait and (method == "GET" or self._connector.term is not None)
+            if not repeats or attempt == ATTEMPTS or clock.monotonic() + wait - began > PATIENCE:
+                return self._without_credentials(response, sent)
+
+    def renew(self) -> bool:
+        """For an answer that may be due to a revoked token, such as an empty list.  Returns whether to ask again.
+
+        That is so unless the last request had a fresh token, or there is no way to get another.  Raises NotSent.
+        """
+        login, sent = self._login, self._sent
+        if login is None or sent is None:
+            return False
+        is_old = self._connector.clock.time() - sent.issued_at >= FRESH_SECONDS
+        return login.tokens(instead_of=sent if is_old and login.may_renew else None) != sent
+
+    def without_keys(self, url: str) -> str:
+        """For a link of the API that is to be stored, since it may repeat the `query_keys` of the request."""
+        if not (keys := self._settings.query_keys):
+            return url
+        parts = urlsplit(url)
+        kept = [pair for pair in parts.query.split("&") if unquote_plus(pair.partition("=")[0]) not in keys]
+        return parts._replace(query="&".join(kept)).geturl()
+
+    def close(self) -> None:
+        self._client.close()
+
+    # The hub gives a connector its notes and its clock only after it has made it.
+
+    @cached_property
+    def _login(self) -> Login | None:
+        oauth = self._settings.oauth
+        return None if oauth is None else Login(self._connector, oauth, self._client)
+
+    @cached_property
+    def _budget(self) -> RequestBudget:
+        connector, per_minute = self._connector, self._settings.requests_per_minute
+        return connector.stored_notes.shared(
+            "request budget", lambda: RequestBudget(connector.system.name, per_minute, connector.clock)
+        )
+
+    def _wait_for_turn(self) -> None:
+        try:
+            self._budget.wait_for_turn()
+        except Unavailable as error:
+            raise NotSent(str(error), retry_after=error.retry_after) from None
+
+    def _authorization(self, refused: Tokens | None) -> dict[str, str]:
+        settings = self._settings
+        if self._login is not None:
+            self._sent = self._login.tokens(instead_of=refused)
+            return {"authorization": f"Bearer {self._sent.access}"}
+        return {"authorization": basic(settings.user, settings.password)} if settings.user or settings.password else {}
+
+    def _with_keys(self, url: str) -> str:
+        if not (keys := self._settings.query_keys):
+            return url
+        parts = urlsplit(self.without_keys(url))
+        return parts._replace(query="&".join(filter(None, (parts.query, urlencode(keys))))).geturl()
+
+    @staticmethod
+    def _throttled_for(method: str, response: Response, attempt: int) -> float:
+        """A poll that fails starts again at its first page, so a read waits even if the API names no time."""
+        if response.status == 429 and method == "GET":
+            return response.retry_after or 2.0**attempt
+        return response.retry_after if response.status in (429, 503) else 0
+
+    def _without_credentials(self, response: Response, headers: Mapping[str, str]) -> Response:
+        """Messages quote the body of an error, which may quote the request.  The hub hides only the file's secrets."""
+        if response.status < 300:
+            return response
+        secrets = [headers.get("authorization", "").rpartition(" ")[2], *self._settings.query_keys.values()]
+        for secret in (secret for secret in secrets if len(secret) >= SECRET_LENGTH_MIN):
+            in_json = json.dumps(secret)[1:-1].replace("/", "\\/")
+            for form in (secret, in_json, quote(secret, safe=""), quote_plus(secret)):
+                response.body = response.body.replace(form.encode(), b"***")
+        return response
