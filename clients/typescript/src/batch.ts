@@ -13,13 +13,14 @@ export class Batch extends Writer<void> {
   private readonly removedKeys = new Set<string>();
   private sealed = false;
 
-  private constructor(private readonly view: View) {
+  /** It gets a function and not the view, so that a proxy around the batch reaches nothing of the client. */
+  private constructor(private readonly cameFromCluster: (key: string) => boolean) {
     super();
   }
 
   /** @internal Returns the operations that `fill` adds, as JSON. */
   static collect(view: View, fill: (batch: Batch) => void): string {
-    const batch = new Batch(view);
+    const batch = new Batch((key) => view.cameFromCluster(key));
     const result: unknown = fill(batch);
     batch.sealed = true;
     if (result instanceof Promise) throw misuse("The function of a batch is async.", "Await before the batch.");
@@ -34,7 +35,7 @@ export class Batch extends Writer<void> {
       throw new CrdtsyncError("BatchTooLarge", `A batch has more than ${OPERATIONS_MAX} operations.`, "Split it.");
     }
     const operation = build();
-    const existed = !this.removedKeys.has(operation.key) && this.view.cameFromCluster(operation.key);
+    const existed = !this.removedKeys.has(operation.key) && this.cameFromCluster(operation.key);
     this.operations.push(stringify(existed ? { ...operation, existed } : operation));
     if (removes(operation)) this.removedKeys.add(operation.key);
   }

@@ -2,6 +2,7 @@
  * An offline-first client of crdtsync's HTTP API.
  *
  *   open, client, bucket   the public API
+ *   binding                keeps them working inside the proxies of a framework
  *   values/                the JSON form of values
  *   storage/               the storage interface and its implementations
  *   tabs/                  one storage and one connection for several tabs

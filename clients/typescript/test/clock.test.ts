@@ -1,8 +1,11 @@
 import assert from "node:assert/strict";
 import { describe, type TestContext, test } from "node:test";
 import { memoryStorage } from "../src/index.js";
-import type { Replica } from "../src/state/replica.js";
+import { entryKey } from "../src/state/entries.js";
+import { Replica } from "../src/state/replica.js";
 import { recordClock } from "../src/sync/clock.js";
+import { Channel } from "../src/tabs/channel.js";
+import { Table } from "../src/tabs/table.js";
 import { dump, eventually, synced, World } from "./support/world.js";
 
 const HOUR = 3_600_000;
@@ -81,7 +84,13 @@ describe("dates", () => {
   test("a response that is read a minute late hardly moves the offset, but a clock that was set does", async (t) => {
     const world = await World.start(t);
     world.link.cut();
-    const { replica } = (await world.open()) as unknown as { replica: Replica };
+    const storage = memoryStorage();
+    await (await world.open({ storage })).close();
+    const opened = await storage("crdtsync/default/");
+    const [contents, channel] = [await opened.load(), new Channel("clock")];
+    t.after(() => channel.close());
+    const device = JSON.parse(contents.entries.get(entryKey("device")) as string);
+    const replica = new Replica(new Table(opened, channel, contents), device);
     // The clocks agree. The first request takes longer on its way there, because it has to connect.
     await recordClock(replica, 0, 250, 300);
     assert.equal(replica.device.offset, 100);

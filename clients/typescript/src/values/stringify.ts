@@ -47,13 +47,22 @@ function float(value: number, path: Path): string {
 }
 
 function date(value: Date, path: Path): string {
-  if (Number.isNaN(value.getTime())) throw invalid("An invalid Date", path);
+  if (Number.isNaN(timeOf(value, path))) throw invalid("An invalid Date", path);
   // As a node writes it, so that a set finds the element again.
   return tagged("datetime", `"${value.toISOString().replace("Z", "000+00:00").replace(".000000", "")}"`);
 }
 
+function timeOf(value: Date, path: Path): number {
+  try {
+    return value.getTime();
+  } catch {
+    throw invalid("A Date inside a proxy that hides its time", path);
+  }
+}
+
 function bytes(value: Uint8Array): string {
-  return tagged("bytes", `"${btoa(Array.from(value, (byte) => String.fromCharCode(byte)).join(""))}"`);
+  const numbers = ArrayBuffer.isView(value) ? value : Object.values<number>(value); // a proxy cannot be iterated
+  return tagged("bytes", `"${btoa(Array.from(numbers, (byte) => String.fromCharCode(byte)).join(""))}"`);
 }
 
 function fields(value: Record<string, unknown>, path: Path): string {
