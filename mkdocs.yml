@@ -39,72 +39,84 @@ nav:
   - Guide:
       - guide/getting-started.md
       - guide/demo.md
-      - guide/store.md
-      - guide/embedding.md
-      - guide/types.md
-      - guide/cluster.md
-      - guide/placement.md
-      - guide/edge.md
-      - guide/client.md
-      - guide/http-api.md
-      - guide/browsers.md
-      - guide/feed.md
-      - guide/queries.md
-      - guide/import-export.md
-      - guide/hub.md
-      - guide/hub-databases.md
-      - guide/hub-applications.md
-      - guide/hub-kinds.md
-      - guide/hub-schemas.md
-      - guide/hub-migrations.md
-      - guide/hub-values.md
-      - guide/hub-existing-rows.md
-      - guide/hub-safety.md
-      - guide/hub-plan.md
-      - guide/hub-transactions.md
-      - guide/hub-ids.md
-      - guide/hub-triggers.md
-      - guide/hub-stock.md
-      - guide/hub-catalogue.md
-      - guide/hub-orders.md
-      - guide/hub-order-tables.md
-      - guide/hub-order-amounts.md
-      - guide/hub-operations.md
-      - guide/hub-verification.md
-      - guide/hub-identity.md
-      - guide/hub-history.md
-      - guide/hub-changes.md
-      - guide/hub-derived.md
-      - guide/hub-flink.md
-      - guide/hub-partitions.md
-      - guide/hub-workers.md
-      - guide/sizing.md
-      - guide/hub-large-values.md
-      - guide/connectors.md
-      - guide/console.md
-      - guide/production.md
-      - guide/security.md
-      - guide/access-control.md
-      - guide/end-users.md
-      - guide/deployment.md
-      - guide/kubernetes.md
-      - guide/monitoring.md
-      - guide/tracing.md
-      - guide/runbooks.md
-      - guide/backup.md
-      - guide/upgrading.md
-      - guide/testing.md
-      - guide/troubleshooting.md
+      - Databases:
+          - guide/hub-databases.md
+          - guide/hub-existing-rows.md
+          - guide/hub-ids.md
+          - guide/hub-applications.md
+          - guide/hub-migrations.md
+      - Shops:
+          - guide/hub-orders.md
+          - guide/hub-catalogue.md
+          - guide/hub-stock.md
+          - guide/hub-order-tables.md
+      - Other systems and your own rules:
+          - guide/hub.md
+          - guide/queries.md
+          - guide/hub-derived.md
+          - guide/hub-changes.md
+          - guide/connectors.md
+      - Daily work:
+          - guide/hub-safety.md
+          - guide/hub-operations.md
+          - guide/console.md
+          - guide/hub-history.md
+      - Production:
+          - guide/production.md
+          - guide/sizing.md
+          - guide/deployment.md
+          - guide/kubernetes.md
+          - guide/cluster.md
+          - guide/hub-failover.md
+          - guide/security.md
+          - guide/access-control.md
+          - guide/monitoring.md
+          - guide/tracing.md
+          - guide/backup.md
+          - guide/upgrading.md
+          - guide/troubleshooting.md
+          - guide/runbooks.md
+      - The store in your programs:
+          - guide/store.md
+          - guide/embedding.md
+          - guide/types.md
+          - guide/client.md
+          - guide/http-api.md
+          - guide/feed.md
+          - guide/import-export.md
+          - guide/placement.md
+          - guide/edge.md
+          - guide/browsers.md
+          - guide/end-users.md
+          - guide/testing.md
       - examples.md
   - Reference:
       - reference/install.md
-      - reference/python-api.md
       - reference/cli.md
       - reference/settings.md
       - reference/errors.md
       - reference/metrics.md
-      - reference/grpc.md
-      - reference/http-api.md
+      - The hub:
+          - reference/hub/file.md
+          - reference/hub/records.md
+          - reference/hub/schemas.md
+          - reference/hub/values.md
+          - reference/hub/ids.md
+          - reference/hub/triggers.md
+          - reference/hub/transactions.md
+          - reference/hub/applications.md
+          - reference/hub/orders.md
+          - reference/hub/order-tables.md
+          - reference/hub/catalogue.md
+          - reference/hub/stock.md
+          - reference/hub/changes.md
+          - reference/hub/safeguards.md
+          - reference/hub/verification.md
+          - reference/hub/operations.md
+          - reference/hub/history.md
+          - reference/hub/failover.md
+          - reference/hub/partitions.md
+          - reference/hub/tracing.md
       - Connectors:
           - reference/connectors/postgres.md
           - reference/connectors/mysql.md
@@ -122,12 +134,29 @@ nav:
           - reference/connectors/opensearch.md
           - reference/connectors/neo4j.md
           - reference/connectors/files.md
+      - Running nodes:
+          - reference/certificates.md
+          - reference/permissions.md
+          - reference/backups.md
+          - reference/versions.md
+          - reference/diagnostics.md
+          - reference/placement.md
+          - reference/edge.md
+      - Programming:
+          - reference/python-api.md
+          - reference/types.md
+          - reference/client.md
+          - reference/feed.md
+          - reference/http-api.md
+          - reference/grpc.md
+          - reference/browser-client.md
       - Formats:
           - reference/data-format.md
           - reference/messages.md
           - reference/backup-format.md
           - reference/store-format.md
           - reference/replication-protocol.md
+      - reference/demo.md
       - reference/glossary.md
   - Design:
       - architecture.md

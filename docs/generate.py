@@ -55,7 +55,7 @@ SETTINGS_INTRO = """\
 # Settings
 
 Most nodes need only these settings. The others are for special uses and tuning, and have working defaults. The hub has
-[its own file](../guide/hub.md#the-file), which `crdtsync start --hub FILE` runs.
+[its own file](hub/file.md), which `crdtsync start --hub FILE` runs.
 """
 COMMON_SETTINGS = (
     "directory", "name", "listen", "advertise", "join", "serve", "http", "tls_ca", "tls_cert", "tls_key",

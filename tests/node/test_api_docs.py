@@ -83,7 +83,7 @@ def test_status_fields_are_documented(node: crdtsync.Node) -> None:
 
 
 def test_every_verb_and_view_is_documented() -> None:
-    table = TYPES[TYPES.index("## Verbs and views") :]
+    table = (ROOT / "docs/reference/types.md").read_text().partition("## Verbs and views")[2]
     assert all(f"`{verb}`" in table for verb in UNTYPED)
     for name, info in BY_NAME.items():
         (row,) = (line for line in table.splitlines() if line.startswith(f"| `{name}` |"))

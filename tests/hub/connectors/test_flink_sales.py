@@ -1,4 +1,4 @@
-"""The example of docs/guide/hub-flink.md: what Flink sends back equals the derived entity."""
+"""The example of docs/guide/hub-changes.md: what Flink sends back equals the derived entity."""
 
 import random
 import time

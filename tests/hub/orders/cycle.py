@@ -1,4 +1,4 @@
-"""The ERP and the hub file of docs/guide/hub-order-tables.md, with stand-ins for the shops."""
+"""The ERP and the hub file of docs/reference/hub/order-tables.md, with stand-ins for the shops."""
 
 import json
 import re
@@ -13,7 +13,7 @@ from tests.hub.helpers import rows
 from tests.hub.ids.databases import MariaDB, SQLite
 from tests.system.integration.waiting import until
 
-GUIDE = (Path(__file__).parents[3] / "docs/guide/hub-order-tables.md").read_text()
+GUIDE = (Path(__file__).parents[3] / "docs/reference/hub/order-tables.md").read_text()
 SQL = re.search(r"```sql\n(.*?)```", GUIDE, re.DOTALL)[1]
 HUB_FILE, LIST_FLOW = re.findall(r"```toml\n(.*?)```", GUIDE, re.DOTALL)
 OPENS_ACCOUNTS = (re.search(r"^creates = false .*\n", HUB_FILE, re.MULTILINE)[0], "")  # a change for `hub_file`

@@ -1,4 +1,4 @@
-"""`crdtsync hub plan`: what a start with a hub file would create, change and delete.  See docs/guide/hub-plan.md.
+"""`crdtsync hub plan`: what a start with a hub file would create, change and delete.  See docs/guide/hub-safety.md.
 
     plan(crdtsync.hub.load("hub.toml"))                                        # a first start
     plan(crdtsync.hub.load("hub.toml"), crdtsync.connect("127.0.0.1:7410"))    # from the state that a node has

@@ -39,7 +39,7 @@ def plan(config: HubConfig, *nodes: Any, progress: Progress = lambda flow, done,
     """What a start with this file would do, ready for JSON and with personal data masked.
 
     `nodes` are open nodes or clients that hold the hub's buckets between them; one is usually enough.  Without any, or
-    if no hub has run there, it plans a first start.  docs/guide/hub-plan.md describes the result.
+    if no hub has run there, it plans a first start.  docs/reference/hub/safeguards.md describes the result.
 
     Raises ConfigError if a start would refuse the file, QueryError if a derived entity's query fails, and the errors of
     a node that cannot be read.

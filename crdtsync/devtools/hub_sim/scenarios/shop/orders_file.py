@@ -1,4 +1,4 @@
-"""The tables, entities and flows of docs/guide/hub-order-tables.md, without discounts and fees."""
+"""The tables, entities and flows of docs/reference/hub/order-tables.md, without discounts and fees."""
 
 SCHEMA = """
 CREATE TABLE customers (
