@@ -65,14 +65,14 @@ def _add_port(server: Any, target: str, address: str, credentials: Any = None) -
         raise ListenFailed(f"Nothing can listen at {address}: {error}.") from error
 
 
-def socket_path(what: str, address: str) -> str:
+def socket_path(what: str, address: str, *, hint: str = "") -> str:
     """Return the absolute path of "unix:PATH". `what` names the setting. Raises ConfigError if it is too long."""
     path = os.path.abspath(address.removeprefix(UNIX))
     longest = max(len(os.fsencode(path)), len(os.fsencode(os.path.dirname(path))) + 1 + TEMP_PATH_BYTES)
     if longest > PATH_MAX:
         raise ConfigError(
             f"{what}: the path of a unix socket may have {PATH_MAX} bytes, {path!r} takes up to {longest}.",
-            hint=f"Give it a shorter one, as with --{what} unix:/run/crdtsync/a.sock.",
+            hint=hint or f"Give it a shorter one, as with --{what} unix:/run/crdtsync/a.sock.",
         )
     return path
 

@@ -87,7 +87,7 @@ class Setup:
         if config.advertise and not split_address("listen", config.listen)[1]:
             raise ConfigError("A worker cannot advertise a port that is picked at random.", hint="Give listen a port.")
         admin = f"{UNIX}{directory / SOCKET}"
-        socket_path("admin", admin)
+        socket_path("workers", admin, hint="Move the node's directory to a shorter path.")
         serve = "" if service.serve.startswith(UNIX) else _shifted("serve", service.serve, number)
         own = replace(
             config,

@@ -97,8 +97,8 @@ class MemoryDisk:
         self._room(size)
         # Mapped memory costs nothing until it is written, while zeroing a segment would take most of an open.
         content = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) if size >= MAPPED_BYTES_MIN else bytearray(size)
-        self.files[name] = content
         content[: len(head)] = head
+        self.files[name] = content
         return MemorySegment(name, content)
 
     def read(self, name: str) -> bytes:

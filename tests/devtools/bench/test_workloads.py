@@ -27,7 +27,7 @@ IDS = [each.name for each in ALL]
 MAY_BE_ZERO = {
     "behind", "fairness", "rounds", "memory", "memory_mb", "memory_growth_mb", "written_mb",
     "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
-    "reader_cpu",
+    "reader_cpu", "idle_load",
 }  # fmt: skip
 # These systems have `long` tests in test_hub.py.
 SLOW = {"debezium", "hub-mariadb", "hub-pgbench", "hub-one-way", "hub-settled"}
@@ -76,7 +76,7 @@ def one_workload_of_each_driver() -> list[object]:
 
 
 @pytest.mark.parametrize("found", one_workload_of_each_driver())
-def test_driver_measures_and_checks(found: workload.Workload, tmp_path: Path) -> None:
+def test_driver_measures_and_checks(found: workload.Workload, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Run each driver in this process, on crdtsync, and with ALL_CASES on every installed peer system.
 
     Running in a subprocess is tested once, below.
@@ -84,8 +84,7 @@ def test_driver_measures_and_checks(found: workload.Workload, tmp_path: Path) ->
     module = driver(found.driver)
     systems = [name for name in found.systems if ALL_CASES or name.startswith(("crdtsync", "hub-"))]
     for system in (name for name in systems if name not in SLOW and not adapter(name).missing()):
-        place = tmp_path / system
-        place.mkdir()
+        place = tmp_path_factory.mktemp("sample")  # short enough for the sockets of a node's workers
         task = Task(found.driver, system, found.at("quick"), str(place), seed=1)
         sample = module.measure(task, params_of(module, task.params))
         assert sample.checks and sample.right, sample.checks
