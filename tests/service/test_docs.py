@@ -27,8 +27,9 @@ def test_examples_run(number: int) -> None:
 
 
 def test_every_setting_and_call_is_documented() -> None:
+    settings = (ROOT / "docs/reference/settings.md").read_text()
     for field in msgspec.structs.fields(ServeConfig):
-        assert f"| `{field.name}` |" in TEXT, field.name
+        assert f"| `{field.name}` |" in TEXT or f"| `server.{field.name}` |" in settings, field.name
     for name in SERVICES:
         assert f"`{name}`" in TEXT, name
 
