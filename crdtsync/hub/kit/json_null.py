@@ -63,8 +63,10 @@ def loads_with_null(text: str) -> Any:
 
 def is_too_deep(text: str, value: Any) -> bool:
     """Whether a record cannot hold the `value` that the text was parsed into."""
-    level = [value] if text.count("{") + text.count("[") > DEPTH_MAX else []
-    for _ in range(DEPTH_MAX if level else 0):
+    if text.count("{") + text.count("[") <= DEPTH_MAX:
+        return False
+    level = [value]
+    for _ in range(DEPTH_MAX):
         containers = (each.values() if type(each) is dict else each for each in level if type(each) in (list, dict))
         level = [item for items in containers for item in items]
     return any(type(each) in (list, dict) for each in level)
