@@ -324,6 +324,7 @@ def test_status_report_warns_about_members_that_are_down_or_lag() -> None:
     assert "full resync" in warnings(None, 0.0, 0.0)[0]
 
 
+@pytest.mark.long
 def test_status_has_no_colours_without_a_terminal(first: Process) -> None:
     done = command("status", "--node", first.addresses["admin"])
     assert done.code == 0 and "\x1b" not in done.out

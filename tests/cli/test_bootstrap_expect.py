@@ -81,6 +81,7 @@ def probe(process: Process, path: str) -> tuple[int, str]:
         return response.status, response.read().decode()
 
 
+@pytest.mark.long
 def test_three_nodes_form_one_cluster_and_report_the_wait(site: Site) -> None:
     waiting = site.start(2)
     site.start(1)

@@ -359,6 +359,7 @@ def locale(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     return {**ASCII, "LC_ALL": f"x.{request.param}", "LOCPATH": str(place)}
 
 
+@pytest.mark.long
 def test_keys_and_values_are_utf8_in_any_locale(run: Run, locale: dict[str, str]) -> None:
     variables = {**locale, **{name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}}
     assert command("set", "ключ", "значение", **variables) == (0, "", "")
@@ -389,6 +390,7 @@ def test_data_goes_to_stdout_and_errors_to_stderr(run: Run) -> None:
     assert (done.code, done.out, done.err) == (1, "", "absent does not exist.\n")
 
 
+@pytest.mark.long
 def test_broken_pipe_exits_without_a_message(run: Run) -> None:
     run("add", "big", *(f"{number:0100d}" for number in range(3000)))
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}

@@ -248,6 +248,7 @@ def test_a_bad_entry_names_its_line(run: Run, tmp_path: Path, kind: str, value: 
     assert run("keys").out == ""
 
 
+@pytest.mark.long
 def test_object_too_large_for_a_response_fails_the_export_by_name(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "all.ndjson"
     with crdtsync.open(None) as node, crdtsync.serve(node, message_bytes_max=65_536, page_bytes=10_000) as server:

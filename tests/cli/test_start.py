@@ -222,6 +222,7 @@ def test_start_fails_on_a_directory_in_use(tmp_path: Path) -> None:
         assert "One process per directory" in start_error(1, str(tmp_path / "a"))
 
 
+@pytest.mark.long
 def test_start_fails_on_a_port_in_use(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = f"127.0.0.1:{other.getsockname()[1]}"

@@ -162,6 +162,7 @@ def test_a_cart_is_bought_completely_or_not_at_all(shop):
     assert (shop.stock("cup"), shop.stock("saucer")) == (0, 0)
 
 
+@pytest.mark.long
 def test_a_session_expires(shop):
     brief, lasting = shop.browsers[:2]
     shop.log_in(lasting, {"pen": 1})

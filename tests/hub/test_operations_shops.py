@@ -1,5 +1,7 @@
 """Reconciliation of the two shop stand-ins, which store values in their own forms and have coarse versions."""
 
+import pytest
+
 from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
@@ -10,6 +12,7 @@ from tests.system.integration.waiting import until
 ENTITY = '[entities.product.fields]\ntitle = "lww"\nprice = { type = "decimal" }\n'
 
 
+@pytest.mark.long
 def test_lost_webhooks_of_two_shops_are_made_up_for(hub):
     with ShopifyStandIn() as shopify, WooCommerceStandIn() as woo:
         text = '[hub]\nlisten = "127.0.0.1:0"\n' + ENTITY

@@ -280,6 +280,7 @@ def test_all_tables_agree_and_keep_their_rows(seed, monkeypatch):
 
 
 @pytest.mark.parametrize("commits", range(5))
+@pytest.mark.long
 def test_a_new_row_under_the_key_of_one_that_leaves_survives_a_kill_after_any_commit(commits, monkeypatch):
     commit, left = Committer.commit, iter(range(commits, -1, -1))
 

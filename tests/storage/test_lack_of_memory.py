@@ -129,6 +129,7 @@ def test_sustained_memory_errors_reuse_no_dot(way: str) -> None:
 @COMPILED
 @pytest.mark.parametrize("way", ["short", "long"])
 @pytest.mark.parametrize("end", ["close", "kill"])
+@pytest.mark.long
 def test_half_applied_write_is_not_checkpointed(way: str, end: str) -> None:
     """The WAL has the complete write. A checkpoint must not replace it with half a batch and no version vector.
 

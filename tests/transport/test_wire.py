@@ -283,6 +283,7 @@ HUGE: dict[str, Callable[[], bytes]] = {
 
 
 @pytest.mark.parametrize("name", first_few(HUGE, 3))
+@pytest.mark.long
 def test_memory_is_bounded_by_the_input(name: str) -> None:
     frame = HUGE[name]()
     tracemalloc.start()

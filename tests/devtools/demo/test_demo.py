@@ -87,6 +87,7 @@ def test_rerun_of_a_finished_demo_only_compares(january: Path, finished: tuple[P
     assert "killed" not in messages
 
 
+@pytest.mark.long
 def test_rerun_with_a_different_row_count_is_a_usage_error(january: Path, finished: tuple[Path, int, str, str]) -> None:
     process = demo(january, "--rows", "3", "--keep", str(finished[0]))
     output, messages = process.communicate(timeout=TIMEOUT)

@@ -84,6 +84,7 @@ def test_a_cancellation_in_the_second_of_the_backup_reaches_the_erp(tmp_path):
 
 
 @pytest.mark.parametrize("first", ["erp", "woo"])
+@pytest.mark.long
 def test_a_customer_whose_copies_are_read_before_the_account_stays_one_record(tmp_path, first):
     """The ERP's row has the key that the hub took from the outlet's account, and the other shop has a copy."""
     world, shops = World(0), ["woo", "outlet"]

@@ -19,6 +19,7 @@ def converged(seed: int, devices: int) -> FleetResult:
     return result
 
 
+@pytest.mark.long
 def test_a_small_fleet_converges_and_quadratic_traffic_is_reported() -> None:
     small = converged(SEED, 5)
     messages, size = small.steady.messages, small.steady.bytes

@@ -42,6 +42,7 @@ def test_seeds_pass_and_cover_the_main_faults(first: int) -> None:
 
 
 @pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="the pure kernels are many times slower")
+@pytest.mark.long
 def test_seeds_with_all_features_pass_and_use_them() -> None:
     met: Counter[str] = Counter()
     for seed in range(FEATURE_SEEDS):
@@ -88,6 +89,7 @@ DISASTER_SEEDS = (
 
 @pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="the pure kernels are many times slower")
 @pytest.mark.parametrize("seed", first_few(DISASTER_SEEDS))
+@pytest.mark.long
 def test_regression_seeds_with_disasters_pass(seed: int) -> None:
     verdict = run(seed)
     assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])

@@ -289,6 +289,7 @@ def test_lost_changes_call_for_a_rescan_until_that_is_stored(db, accident):
     assert unstored.first.rescan and stored.first.rescan and not db.stream(stored.position).first.rescan
 
 
+@pytest.mark.long
 def test_a_clean_restart_of_the_server_needs_no_rescan(db, postgres_server):
     stream = db.stream()
     stream.until(lambda page: page.position is None)

@@ -69,6 +69,7 @@ def titles(store):
 
 
 @pytest.mark.parametrize("direction", first_few(["both", "out"]))
+@pytest.mark.long
 def test_products_swap_their_skus(hub, erp, store, direction):
     running, before = start(hub, erp, store, direction), store.ids()
     for old, new in ("AX", "BA", "XB"):

@@ -145,6 +145,7 @@ def test_a_variation_that_hands_its_stock_to_its_product(world, shop):
 
 @pytest.mark.parametrize("shop", ["hpos", "posts"], indirect=True)
 @pytest.mark.parametrize("by_poll", [False, True])
+@pytest.mark.long
 def test_orders_in_the_trash_hold_what_they_have_taken(world, shop, by_poll):
     shop.add_product("TEA", "Tea", "1", 50)
     shop.add_product("MUG", "Mug", "1", 50)

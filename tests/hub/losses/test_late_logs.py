@@ -64,6 +64,7 @@ def test_a_slot_that_is_ahead_shows_a_restore_although_the_mark_does_not(site):
 
 
 @pytest.mark.parametrize("deleter", ["a", "b"])
+@pytest.mark.long
 def test_an_undo_brings_back_a_kept_row_whose_deletion_two_nodes_have_read(site, deleter):
     """The successor b gives the deletion a later version than a, or none if it has never had the record."""
     erp, branch = site.database("erp"), site.database("branch", ITEMS.replace(")", ", note TEXT)"))

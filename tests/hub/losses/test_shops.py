@@ -78,6 +78,7 @@ def test_a_line_that_is_removed_in_the_second_of_a_forgotten_insert_leaves_the_e
 
 
 @pytest.mark.parametrize("log", ["is still there", "was acknowledged"])
+@pytest.mark.long
 def test_a_restored_hub_does_not_send_a_tracking_number_that_has_been_replaced(business, log):
     business.start(orders_file.SCHEMA, ORDERS)
     order = business.site.sell({"A": 1})

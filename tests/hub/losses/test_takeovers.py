@@ -77,6 +77,7 @@ def test_a_row_that_an_unheard_successor_has_copied_does_not_return_after_its_de
     assert rows(erp) == rows(branch) == []
 
 
+@pytest.mark.long
 def test_a_successor_finds_the_log_that_a_node_has_read_while_it_was_cut_off(site, caplog):
     erp = site.database("erp")
     slow = '[hub]\nfailover_after = "80s"\n[entities.items]\n'

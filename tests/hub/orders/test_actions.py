@@ -43,6 +43,7 @@ def reasons(running):
     return [letter["reason"] for letter in letters(running)]
 
 
+@pytest.mark.long
 def test_what_the_erp_has_at_the_first_start_is_never_sent(start, erp, one):
     ((name, shop),) = one.items()
     running = start(one, (WAY_BACK, ""))
@@ -94,6 +95,7 @@ def test_what_is_entered_during_the_restart_that_adds_the_flow_waits_for_a_perso
 
 
 @pytest.mark.parametrize("erp", DATABASES, indirect=True)
+@pytest.mark.long
 def test_a_shipment_that_is_entered_during_the_first_backfill_is_sent(start, erp, woo, monkeypatch):
     erp_flow = HUB_FILE[HUB_FILE.index('[[flows]]\nsystem = "erp"\nentity = ["shipment"') :].partition("\n\n")[0]
     running = start({"woo": woo}, (WAY_BACK, ""), (erp_flow, ""))
@@ -163,6 +165,7 @@ def test_where_holds_a_shipment_back_until_it_is_complete(start, erp, woo):
     assert letters(running) == []
 
 
+@pytest.mark.long
 def test_a_shipment_that_matched_only_while_the_hub_was_stopped_waits_for_a_person(start, erp, woo):
     where = (LINES, LINES + "where = \"carrier == 'DHL'\"\n")
     running = start({"woo": woo}, where)
@@ -180,6 +183,7 @@ def test_a_shipment_that_matched_only_while_the_hub_was_stopped_waits_for_a_pers
     assert (shipped(woo, sale), letters(running)) == ([("missed", {"A": 2}), ("sent", {"A": 1})], [])
 
 
+@pytest.mark.long
 def test_a_flow_that_gets_another_name_sends_its_backlog_and_nothing_else(start, erp, woo):
     running = start({"woo": woo}, (WAY_BACK, ""))
     sale = woo.sell({"A": 9})

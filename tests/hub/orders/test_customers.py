@@ -31,6 +31,7 @@ def emails(shop):
     return sorted(customer["email"].lower() for customer in shop.customers())
 
 
+@pytest.mark.long
 def test_a_guest_buys_twice_then_registers_and_is_forgotten(start, erp, shops, woo, shopify, caplog):
     running = start(shops, OPENS_ACCOUNTS, *PERSONAL)
     first = woo.sell({"A": 1})
@@ -59,6 +60,7 @@ def test_a_guest_buys_twice_then_registers_and_is_forgotten(start, erp, shops, w
     assert caplog.text.count("is dead letter") == 1
 
 
+@pytest.mark.long
 def test_a_customer_of_the_erp_gets_one_account_though_the_webhook_overtakes_the_answer(start, erp, shops):
     running = start(shops, OPENS_ACCOUNTS, (ACCOUNTS, ACCOUNTS + "backoff = 1\n"))
     for shop in shops.values():

@@ -68,6 +68,7 @@ def computed(hub, text):
 
 
 @pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgres", marks=LONG)])
+@pytest.mark.long
 def test_results_equal_those_of_the_source_database(database, hub, monkeypatch, kind):
     monkeypatch.setattr("crdtsync.hub.derived.sources.RECORDS_AT_ONCE", 3)
     monkeypatch.setattr("crdtsync.hub.derived.outlet.RECORDS_AT_ONCE", 3)

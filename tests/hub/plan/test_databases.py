@@ -71,6 +71,7 @@ def test_the_rows_of_a_full_target_are_adopted_or_wait(site, database, first, se
 
 
 @pytest.mark.parametrize(("first", "second"), PAIRS)
+@pytest.mark.long
 def test_two_full_databases_with_local_ids_are_paired_and_merged(site, database, first, second):
     one, other = shop(database, first, "a", range(10)), shop(database, second, "b", range(13, 5, -1))
     other.run("UPDATE customer SET city = 'Oslo' WHERE email = '7@example.com'")

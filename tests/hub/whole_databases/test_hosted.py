@@ -80,6 +80,7 @@ def keeps_both_in_step(running, source, target):
 
 
 @pytest.mark.parametrize("role", ["app", pytest.param("syncer", marks=long)], ids=["owner", "member"])
+@pytest.mark.long
 def test_the_advice_is_all_that_a_role_without_rights_on_the_databases_needs(hosting, hub, tmp_path, role):
     file = tmp_path / "hub.toml"
     done = init(tmp_path, hosting.database("office", role), hosting.database("branch", role), options=["--two-way"])

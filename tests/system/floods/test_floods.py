@@ -267,6 +267,7 @@ def header_of(number: int) -> bytes:
 
 @pytest.mark.parametrize("port", PORTS)
 @sizes(2, 20)
+@pytest.mark.long
 def test_hpack_bomb(victim: Victim, port: str, size: int) -> None:
     """An HPACK bomb: thousands of indexed headers, where every 8 KB expands to a megabyte.
 
@@ -351,6 +352,7 @@ def test_garbage_after_a_valid_preface(victim: Victim, port: str, size: int) -> 
 
 @pytest.mark.parametrize("port", PORTS)
 @pytest.mark.parametrize("authority", ["", "other.example", "127.0.0.1:1@evil", "x" * 120, "../../etc/passwd"])
+@pytest.mark.long
 def test_unusual_authority_header_is_harmless(victim: Victim, port: str, authority: str) -> None:
     """The `:authority` header has no effect on the server."""
     block = call(METHODS[port]).replace(wire.header(":authority", "x"), wire.header(":authority", authority))

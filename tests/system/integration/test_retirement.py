@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 import crdtsync
 from crdtsync.clocks.tokens import open_token
 from tests.system.integration.released import Released, unpack_release
@@ -50,6 +52,7 @@ def test_the_only_member_retires_although_its_runs_are_short(tmp_path: Path) -> 
         assert sizes(node) == (13, 2, 2)
 
 
+@pytest.mark.long
 def test_a_member_of_the_first_release_blocks_retirement_until_it_is_upgraded(tmp_path: Path) -> None:
     (tmp_path / "source").mkdir()
     old = Released(unpack_release(tmp_path / "source"))

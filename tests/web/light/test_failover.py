@@ -198,6 +198,7 @@ class Shop:
 
 
 @pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 25))])
+@pytest.mark.long
 def test_random_cuts_stops_and_lost_responses(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     shop = Shop(rng)

@@ -120,6 +120,7 @@ def test_chromium_calls_a_node_from_another_origin(unserved: Shops, folder: Path
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_chromium_installs_the_page_and_loads_it_offline(unserved: Shops, folder: Path, browser) -> None:  # noqa: F811
     url = unserved.serve(http_app=str(folder))
     with browser.new_context() as context:

@@ -150,6 +150,7 @@ def test_an_outbox_may_use_its_ids_again_after_a_restore(db):
 
 
 @pytest.mark.parametrize("how", ["kill", "stop"])
+@pytest.mark.long
 def test_a_restart_is_no_gap_and_holds_up_no_scan(db, postgres_server, how):
     stream = db.stream()
     insert(db, stream, "A")
@@ -167,6 +168,7 @@ def test_a_restart_is_no_gap_and_holds_up_no_scan(db, postgres_server, how):
     ("undone", "growth"),
     [(True, 5000), pytest.param(True, 0, marks=pytest.mark.long), pytest.param(False, 5000, marks=pytest.mark.long)],
 )
+@pytest.mark.long
 def test_a_snapshot_of_the_disk_is_a_restore_even_after_its_log_has_grown(own, undone, growth):
     server, database = own
     stream = database.stream()
