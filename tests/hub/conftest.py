@@ -10,6 +10,7 @@ from tests.hub import fakes
 from tests.hub.clock import clock
 
 # Only here: each further import of a fixture would be another fixture to pytest, with a server of its own.
+from tests.hub.servers.minio import bucket, minio_server  # noqa: F401
 from tests.hub.servers.mysql import mariadb_server, mariadb_url, mysql_server, mysql_url  # noqa: F401
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.postgres import postgres_dsn, postgres_server  # noqa: F401
@@ -87,5 +88,10 @@ def needs_threads(config):
         config.hub.listen
         or config.hub.coordination != "majority"
         or any(entity.is_partitioned for entity in config.entities.values())
-        or not all(each.type == "sqlite" or each.type.startswith("tests.") for each in config.systems.values())
+        or not all(map(is_in_this_process, config.systems.values()))
     )
+
+
+def is_in_this_process(system):
+    is_folder = system.type == "delta" and not system.settings.is_on_s3
+    return is_folder or system.type == "sqlite" or system.type.startswith("tests.")

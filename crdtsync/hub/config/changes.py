@@ -11,7 +11,15 @@ from crdtsync.hub.logs import change_starts
 from crdtsync.hub.spec import Flow, HubConfig
 
 # The built-in connectors that keep more than a record's last state, with the `mode` in which they do.
-MODES = {"http": "", "kafka": "", "rabbitmq": "", "sqs": "", "redis": "stream", "postgres": "history"}
+MODES = {
+    "http": "",
+    "kafka": "",
+    "rabbitmq": "",
+    "sqs": "",
+    "redis": "stream",
+    "postgres": "history",
+    "delta": "history",
+}
 NAMES = {"old", "new", "null"}  # to JMESPath, `null` is a name without a value
 
 
@@ -39,7 +47,7 @@ def _obstacle(config: HubConfig, flow: Flow, kind: str) -> str:
     if kind in BUILT_IN and kind not in MODES:
         return (
             f'{kind} keeps only the last state of a record. Remove deliver = "changes", or send the changes to a '
-            "webhook, a broker, a Redis stream or a history table in PostgreSQL."
+            "webhook, a broker, a Redis stream or a history table in PostgreSQL or Delta Lake."
         )
     if MODES.get(kind) and flow.options.mode != MODES[kind]:
         return f'This target keeps only the last state of a record. Set mode = "{MODES[kind]}", or remove `deliver`.'

@@ -41,6 +41,12 @@ class Route:
     extension: Extension
     clock: Clock
     share: Share | None = None  # in a partition, the records that it has
+    keeps_versions: bool = False  # it delivers every change to a table of versions; see `Connector.keeps_versions`
+
+    @property
+    def is_comparable(self) -> bool:
+        """Whether the system should have the records as they are.  Otherwise a repair would invent a change."""
+        return self.flow.deliver == "state" or (self.keeps_versions and not self.flow.when)
 
 
 def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State | None = None) -> dict[str, Route]:
@@ -78,6 +84,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             extension=extension,
             clock=store.clock if store else SYSTEM_CLOCK,
             share=flow.own_keys,
+            keeps_versions=flow.deliver == "changes" and connector.keeps_versions(flow),
         )
     return routes
 

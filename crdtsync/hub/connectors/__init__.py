@@ -24,6 +24,7 @@ BUILT_IN = {
     "elasticsearch": ("crdtsync.hub.connectors.opensearch:OpenSearch", "opensearch"),
     "neo4j": ("crdtsync.hub.connectors.neo4j:Neo4j", "neo4j"),
     "files": ("crdtsync.hub.connectors.files:Files", "files"),
+    "delta": ("crdtsync.hub.connectors.delta:Delta", "delta"),
 }
 ENTRY_POINTS = "crdtsync.connectors"
 

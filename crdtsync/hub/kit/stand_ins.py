@@ -77,11 +77,13 @@ def stands_in(found: Any, written: Any) -> bool:
     if not isinstance(written, str):
         return False
     if is_too_early(written):
-        return isinstance(found, str) and found.startswith(ZERO_DATE)
+        return (isinstance(found, str) and found.startswith(ZERO_DATE)) or _is_first_day(found)
     if is_too_late(written):
         return isinstance(found, date) and found.year in LAST_YEARS
     if (nearest := calendar_date(written)) != written:
-        return bool(found == BEFORE_ALL_DATES) if nearest == BEFORE_ALL_DATES else _is_date(found, nearest)
+        if nearest == BEFORE_ALL_DATES:
+            return bool(found == BEFORE_ALL_DATES) or _is_first_day(found)
+        return _is_date(found, nearest)
     return "\0" in written and found == without_nul(written)
 
 
@@ -90,6 +92,11 @@ def _is_extreme(found: Any, number: str) -> bool:
     if not isinstance(found, float | Decimal) or (found < 0) != (number == MINUS_INFINITY):
         return False
     return abs(found) > 3.4e38 if isinstance(found, float) else set(found.as_tuple().digits) == {9}
+
+
+def _is_first_day(found: Any) -> bool:
+    """Delta Lake has no earlier one."""
+    return isinstance(found, date) and found.toordinal() == 1
 
 
 def _is_date(found: Any, text: str) -> bool:

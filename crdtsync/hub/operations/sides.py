@@ -56,7 +56,7 @@ def sides_of(routes: list[Route]) -> list[Side]:
         for route in routes
         if not (route.flow.movements or route.flow.dry_run) and (route.flow.inbound or not route.two_way)
         if not route.flow.each  # its records are repaired with their document
-        if route.flow.deliver == "state"  # a repair would be a change that never happened
+        if route.is_comparable
     ]
 
 

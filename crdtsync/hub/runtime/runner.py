@@ -351,7 +351,7 @@ class Hub:
         source = Source(pipeline, context, role, self._exchange)
         compounds = WholeDocuments(pipeline.config, pipeline.state)
         outbound = OutboundFlows(pipeline, context, role, source, self._exchange, extend, compounds)
-        deliveries = {name: each for name, each in outbound.deliveries.items() if each.flow.deliver == "state"}
+        deliveries = {name: each for name, each in outbound.deliveries.items() if each.route.is_comparable}
         workers = [*source.workers.values(), *outbound.workers]
         if self.partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
             writer = JointWriter(context, self.partitions.exchange, role, joint).worker

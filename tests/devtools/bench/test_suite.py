@@ -62,7 +62,7 @@ def test_suite_has_every_target_with_its_goal() -> None:
     ratios = {
         "C1": "≥ 5.1", "E1": "≥ 2", "E3": "≥ 1.5", "E4": "≥ 1", "E5": "≥ 0.5", "E6": "≥ 0.9", "E7": "≥ 2",
         "H3": "≥ 0.5", "H5": "≥ 0.35", "H6": "≥ 0.2", "H7": "≤ 1.3", "H9": "≥ 0.9", "H10": "≥ 1",
-        "H14": "≥ 0.9", "H18": "≥ 0.7",
+        "H14": "≥ 0.9", "H17": "≥ 1", "H18": "≥ 0.7",
         "S2": "≤ 2.5", "S4": "≥ 0.8", "S5": "≥ 1", "S6": "≥ 1.2", "S7": "≤ 2", "S8": "≥ 1", "S9": "≥ 3",
         "Q1": "≥ 1.5", "Q3": "≥ 1", "Q4": "≥ 0.8",
     }  # fmt: skip
@@ -161,7 +161,7 @@ def test_only_the_workloads_that_ran_again_are_replaced(tmp_path: Path, monkeypa
     page = (root / publish.PAGE).read_text()
     assert "The results come from 2 separate runs, of commits abc, def." in page
     assert re.search(r"^C1, .* H4, H7, .* S10: run on 2020-01-01 at 10:00 UTC\. .* commit abc\.", page, re.M)
-    assert re.search(r"^H5, H6, H8, H9, H10, H11: run on .* commit def\.", page, re.M)
+    assert re.search(r"^H5, H6, H8, H9, H10, H11, H17: run on .* commit def\.", page, re.M)
 
 
 def test_result_of_an_earlier_method_is_marked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

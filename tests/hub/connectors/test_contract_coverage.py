@@ -20,6 +20,7 @@ NOT_APPLICABLE = {
     "opensearch": ONLY_WRITTEN,
     "elasticsearch": ONLY_WRITTEN,
     "neo4j": dict.fromkeys([SourceContract, TwoWayContract], "A graph is only written."),
+    "delta": dict.fromkeys([SourceContract, TwoWayContract], "A lake is only written."),
     "kafka": {TwoWayContract: OWN_MESSAGES},
     "rabbitmq": {TwoWayContract: OWN_MESSAGES},
     "sqs": {TwoWayContract: OWN_MESSAGES},

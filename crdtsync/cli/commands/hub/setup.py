@@ -39,7 +39,7 @@ def init(
 
     FILE is hub.toml by default. With --from and --to, it connects the tables of a database's default schema with other
     databases, which are not changed yet. A URL is postgresql://user@host/database, mysql://user@host/database or
-    sqlite:///file.db.
+    sqlite:///file.db. --to also takes Delta Lake: delta:///folder or delta+s3://bucket/prefix.
 
     --from also takes a shop: https://shop.example for WooCommerce, with WOO_KEY and WOO_KEY_SECRET in the environment,
     or https://NAME.myshopify.com, with SHOPIFY_CLIENT_ID and SHOPIFY_CLIENT_SECRET. The first start then creates tables
@@ -50,7 +50,7 @@ def init(
     from crdtsync.hub.operations.setup.draft import Request, write_hub_file
     from crdtsync.hub.operations.starter import write_starter
 
-    if re.match(r"(postgres(ql)?|mysql|mariadb|sqlite|(\w+\+)?https?):/", str(file)):
+    if re.match(r"(postgres(ql)?|mysql|mariadb|sqlite|delta(\+s3)?|(\w+\+)?https?):/", str(file)):
         raise click.UsageError("FILE is the hub file to write. Put --from or --to before each URL.")
     if source and targets:
         outcome = write_hub_file(file, Request(source, targets, two_way, tables, insecure), force=force)

@@ -60,6 +60,7 @@ ADAPTERS = {
     "hub-two-way": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWay"),
     "hub-two-workers": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWorkers"),
     "hub-two-workers-apart": ("crdtsync.devtools.bench.adapters.table_copies", "HubTwoWorkersApart"),
+    "hub-delta": ("crdtsync.devtools.bench.adapters.delta_lake", "HubToDelta"),
     "hub-pgbench": ("crdtsync.devtools.bench.adapters.bank", "HubBank"),
     "hub-mariadb": ("crdtsync.devtools.bench.adapters.mariadb", "HubFromMariaDB"),
     "postgres-replication": ("crdtsync.devtools.bench.adapters.table_copies", "LogicalReplication"),

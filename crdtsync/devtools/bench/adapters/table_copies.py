@@ -55,6 +55,10 @@ class TableCopy(Adapter):
         """Wait until `done` is true. Raises EnvironmentFault if the system ends or the wait times out."""
         raise NotImplementedError
 
+    def arrival(self, ids: range, status: str) -> float:
+        """Wait until the target has these rows with the status, and return the `time.perf_counter()` of that."""
+        return self.target.arrival(ids, status, self.wait_for)
+
     def is_equal(self) -> bool:
         """Return whether the target has what the source has."""
         return self.source.contents() == self.target.contents()

@@ -46,7 +46,7 @@ class Backlogs:
             write(ids, self._at_once)
             self._versions = source.versions()
             begin = time.perf_counter()
-        return self._system.target.arrival(ids, status, self._system.wait_for) - begin
+        return self._system.arrival(ids, status) - begin
 
     @contextmanager
     def suspended(self) -> Iterator[None]:

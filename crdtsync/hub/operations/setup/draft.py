@@ -49,6 +49,8 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
         return _write_shop_file(path, shop, request)
     everything = addresses(request.source, request.targets, path.parent)
     source = everything[0]
+    if request.two_way and any(address.is_lake for address in everything):
+        raise Rejected("Delta Lake is only written. Leave --two-way out, or add the lake to the file afterwards.")
     if source.file is not None and not source.file.is_file():
         raise NotFound(f"The database {source.file} does not exist. Correct --from.")
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -68,14 +70,14 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
             references.declare(subjects, connector.catalogue().tables(), connector.numbering())
     for address in everything[1:]:
         with _connector(address, path, request) as connector:
-            assert isinstance(connector, NumbersRows)
             targets.append(target_of(address, connector.catalogue().tables(), source, subjects))
-            notes += about_copied_triggers(source, address, connector.numbering())
+            if isinstance(connector, NumbersRows):
+                notes += about_copied_triggers(source, address, connector.numbering())
     about_migrations = list(migrations.set_apart(subjects, targets))
     placed = {each.subject.name for target in targets for each in target.placements}
     subjects = [subject for subject in subjects if subject.name in placed or not subject.is_one_way]
     entities.link(subjects)
-    written = everything if request.two_way else everything[1:]
+    written = everything if request.two_way else [each for each in everything[1:] if not each.is_lake]
     systems = systems_text(everything, insecure=request.insecure, written=written)
     passwords = {name: value for each in everything for name, value in each.environment.items()}
 
@@ -96,7 +98,7 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     notes += [note for target in targets for note in about_target(target, two_way=request.two_way)]
     notes += about_schemas(source, targets)
     notes += about_rows
-    notes.append(GUARDS.format(", ".join(each.name for each in written)))
+    notes += [GUARDS.format(", ".join(each.name for each in written))] if written else []
     return Outcome(notes, passwords)
 
 

@@ -10,7 +10,7 @@ from crdtsync.hub.operations.setup.addresses import Address
 from crdtsync.hub.operations.setup.entities import Subject
 from crdtsync.hub.operations.setup.names import Names
 
-NAME_BYTES_MAX = {"postgres": 63, "mysql": 64, "sqlite": 1000}
+NAME_BYTES_MAX = {"postgres": 63, "mysql": 64, "sqlite": 1000, "delta": 255}
 
 
 @dataclass
@@ -35,7 +35,7 @@ class Target:
 def target_of(address: Address, tables: Sequence[TableDefinition], source: Address, subjects: list[Subject]) -> Target:
     """`tables` are those that it has."""
     target, names = Target(address), Names(NAME_BYTES_MAX[address.type])
-    keeps_names = address.type == source.type
+    keeps_names = address.type == source.type or address.is_lake
     # A table whose name is fine as it is keeps it.
     for subject in sorted(subjects, key=lambda each: "." in each.table.name):
         name = subject.table.name if keeps_names else names.take(subject.table.name.replace(".", "_").rstrip())

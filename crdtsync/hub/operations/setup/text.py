@@ -24,6 +24,7 @@ FIELD_TYPES = {"decimal": "decimal", "other": "string"}
 LINE_LENGTH = 120
 READING: dict[str, Value] = {"explicit_deletes_share": 0.5}
 WRITING: dict[str, Value] = {"existing": "ask"}
+LAKE_KEYS: dict[str, Value] = {"mode": "current", "every": "10s"}
 HEADER = """\
 # A crdtsync hub file, written by `crdtsync hub init`.  You can edit it.
 #
@@ -43,6 +44,9 @@ FLOWS = """\
 # schema = "whole" also copies their indexes, constraints, types, views, functions and triggers, and follows migrations.
 # existing = "ask" lets a person decide before the hub overwrites rows that a target had already.
 # explicit_deletes_share = 0.5 does so if over half of a table, and over 100 rows, are deleted within a minute."""
+LAKE = """\
+# mode = "history" keeps every version of a row, with the times between which it was valid.
+# every is the time between two commits to a table.  A longer one rewrites fewer files."""
 ENTITIES = """\
 # An entity for each table.  Remove one to leave its table out.  key = "*" is for a table without a key."""
 ONE_WAY = "# A framework notes its migrations in these tables, so they are copied one way."
@@ -84,6 +88,7 @@ def hub_text(
         keys: dict[str, Value] = {"system": source.name, "entity": one_way, "direction": "in", "all_columns": True}
         flows.append(f"{ONE_WAY}\n{_table('[[flows]]', {**keys, **READING})}")
     for target in targets:
+        flows += [LAKE] if target.address.is_lake else []
         flows += _target_flows(target, source, subjects, "both" if two_way else "out")
     entities = [_entity(subject) for subject in subjects]
     comment = f"{ENTITIES}\n{TWO_WAY}" if two_way else ENTITIES
@@ -108,6 +113,9 @@ def _target_flows(target: Target, source: Address, subjects: list[Subject], dire
     def flow(entity: Value, own: Mapping[str, Value]) -> str:
         keys = {"system": target.address.name, "entity": entity, "direction": direction, **own}
         keys |= {"all_columns": "map" not in own, "table_like": source.name, "schema": "whole", **WRITING}
+        if target.address.is_lake:
+            del keys["schema"]
+            keys |= LAKE_KEYS
         return _table("[[flows]]", keys | READING if keys["direction"] == "both" else keys)
 
     differences = {each.subject.name: _differences(each) for each in target.placements}

@@ -2,6 +2,9 @@
 
 A batch has at most one change of each record, and the next batch waits until all of it is sent or a dead letter.  The
 cursor is stored after each.  So neither a retry nor a restart sends a record's change after a later one.
+
+A commit to a table of versions is costly, so there a record's successive changes are *joined* in one write.  If that is
+refused, the batch is sent again with the record's changes apart, so that only the one at fault becomes a dead letter.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ from crdtsync.hub.tasks.steps import Signal
 from crdtsync.hub.tasks.worker import Worker
 
 READ_MIN = 200  # changes at a time, however small the flow's batches are
+VERSIONS_REQUESTS_MAX = 25  # at a time, for a table of versions.  Its batches are long, and each names up to 1,000 keys
 
 _decode_step = codec.decoder(Step)
 
@@ -47,6 +51,18 @@ class _Batch:
     refusals: list[Refusal] = field(default_factory=list)
     positions: dict[str, Position] = field(default_factory=dict)  # by segment, after it
     large_bytes: int = 0
+    is_void: bool = False  # joined changes were refused
+
+
+def _join(first: Item, second: Item) -> bool:
+    """Let a change bring along the one before it.  Returns False if they have to be sent apart."""
+    one, other = first.write.transition, second.write.transition
+    if one is None or other is None or first.error or second.error or first.write.erase or second.write.erase:
+        return False
+    earlier = one.earlier if isinstance(one.earlier, list) else []  # not a copy, since a record may change very often
+    earlier.append(first.write)
+    one.earlier, other.earlier = (), earlier
+    return True
 
 
 class DueChanges:
@@ -65,6 +81,7 @@ class DueChanges:
         self._batch: _Batch | None = None  # the one under way
         self._requests: Requests = []
         self._replays: deque[Step] | None = None  # the requests' steps, once the log is read up to them
+        self._apart: set[str] = set()  # the keys whose changes are not joined, until the flow has caught up
 
     def open(self, news: Signal) -> None:
         if self._reader is None:
@@ -103,7 +120,7 @@ class DueChanges:
         queue, appends = self._opened
         self._log_has_more |= bool(appends.take()) and not self._requests
         if not self._requests:
-            self._requests = queue.take(self._flow.batch_size)
+            self._requests = queue.take(VERSIONS_REQUESTS_MAX if self._route.keeps_versions else self._flow.batch_size)
             self._log_has_more |= bool(self._requests)
         if self._requests:
             self.take_changes(due, 0)
@@ -146,9 +163,12 @@ class DueChanges:
     def _add(self, batch: _Batch, step: Step) -> bool:
         """False if the step has to wait for the next batch."""
         is_full = len(batch.unsent) >= self._flow.records_at_once or batch.large_bytes > LARGE_BYTES_MAX
-        if is_full or step.key in batch.unsent:
+        may_join = self._route.keeps_versions and not batch.is_forced and step.key not in self._apart
+        if is_full or (step.key in batch.unsent and not may_join):
             return False
         if (item := self._items.item(step)) is not None:
+            if step.key in batch.unsent and not _join(batch.unsent[step.key][1], item):
+                return False
             item.write.forced = batch.is_forced
             batch.unsent[step.key] = step, item
             values = (value for record in (step.before, step.after) if record for value in record.values())
@@ -158,6 +178,12 @@ class DueChanges:
     def commit(self) -> None:
         if (batch := self._batch) is None:
             return
+        if batch.is_void:
+            self._start_from_cursor()
+            self._log_has_more = True
+            raise Interrupted
+        if not (self._entries or self._log_has_more):
+            self._apart.clear()
         if batch.refusals:
             with self._lock:  # or a letter could bring back the values of a record that has just been erased
                 self._go_on()
@@ -186,10 +212,13 @@ class DueChanges:
         if later := [key for key in keys if key in changing]:
             queues.put(self._store, queues.outbox(self._flow.name), {"keys": later}, len(later))
         for key, record in zip(keys, records, strict=True):
-            if record.exists and key not in changing:
-                id = f"{request}-{state.short_digest(key)}-{record.version:x}"
-                version, values = record.version + VERSION_STEP - 1, record.values
-                yield Step(id, key, "snapshot", version, record.time, None, values, correlation=record.correlation)
+            if key in changing or not (record.exists or (record.version and self._route.keeps_versions)):
+                continue
+            id, version = f"{request}-{state.short_digest(key)}-{record.version:x}", record.version + VERSION_STEP - 1
+            step = Step(id, key, "snapshot", version, record.time, None, record.values, correlation=record.correlation)
+            if not record.exists:  # the table may have missed that
+                step.kind, step.before, step.after = "erase" if record.erased else "snapshot", {}, None
+            yield step
 
     # -- plan and confirm
 
@@ -210,6 +239,10 @@ class DueChanges:
         for item, result in zip(items, results, strict=True):
             if result.status == "ok":
                 del self._batch.unsent[item.write.key]
+            elif result.status == "rejected" and item.write.transition and item.write.transition.earlier:
+                del self._batch.unsent[item.write.key]
+                self._apart.add(item.write.key)
+                self._batch.is_void = True
             elif result.status == "rejected":
                 step, _ = self._batch.unsent.pop(item.write.key)
                 old, new = (None if each is None else select(each) for each in (step.before, step.after))

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Unavailable
-from crdtsync.hub.logs import change_starts, cursors, dead_letters
+from crdtsync.hub.kit.batching import chunks
+from crdtsync.hub.logs import change_starts, cursors, dead_letters, queues
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.change_starts import Start
 from crdtsync.hub.logs.cursors import Cursor, Position
@@ -25,6 +26,7 @@ from crdtsync.hub.store.state import State
 log = logging.getLogger("crdtsync.hub")
 
 KEEP_MORE = "To keep more, raise `changes` or `changes_bytes_max` in [hub.retention]."
+KEYS_PER_REQUEST = 1000
 
 
 class Refusal(NamedTuple):
@@ -38,6 +40,7 @@ class Progress:
     def __init__(self, store: State, change_log: ChangeLog, route: Route) -> None:
         """Places the cursor of a flow that is new, or has a new `since`."""
         self._store, self._log, self._flow = store, change_log, route.flow
+        self._begins_with_snapshots = route.keeps_versions and route.flow.backfill
         # The start is stored already, unless a hub with another version of the file has removed it.
         self.start = change_starts.note(self._store, self._flow, route.fingerprint, store.clock.time())
         cursor = cursors.load(self._store, self._flow.name, route.fingerprint) if self.start.has_cursor else None
@@ -60,7 +63,15 @@ class Progress:
         elif start.since and start.time < (oldest := self._oldest_commit()):
             text = "%s starts with the first change that the hub has logged, at %s. There is none back to `since`."
             log.warning(text, self._flow.name, _instant(oldest))
+        if self._begins_with_snapshots:
+            self._request_snapshots()
         self._write(rows)
+
+    def _request_snapshots(self) -> None:
+        """Of the records that exist already.  The requests are stored before the cursor, so a kill loses none."""
+        prefix, queue = state.merged_prefix(self._flow.entity), queues.outbox(self._flow.name)
+        for keys in chunks((key[len(prefix) :] for key in self._store.bucket.keys(prefix)), KEYS_PER_REQUEST):
+            queues.put(self._store, queue, {"keys": keys}, len(keys))
 
     def _oldest_commit(self) -> float:
         oldest = next(self._log.entries(self._flow.entity), None)

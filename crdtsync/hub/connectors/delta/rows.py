@@ -1,0 +1,165 @@
+"""Finds and replaces the rows of a table by their keys, a file at a time, so that memory stays bounded.
+
+The library's `merge` is not used.  It writes keys into the log, where no erasure reaches them, and reads all files for
+keys that have no order.
+
+A replacement writes the files that have one of the keys again, and joins the small files once there are several.  The
+versions that later ones have replaced get files of their own, which changes never touch.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any
+from uuid import uuid4
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from deltalake.transaction import AddAction
+from xxhash import xxh3_64_intdigest
+
+from crdtsync.hub.connectors.delta.columns import CURRENT, DELETED, KEY, OWN
+from crdtsync.hub.connectors.delta.table import DataFile, Table
+
+FILE_BYTES = 32 << 20  # of a file's rows in memory
+SMALL_SHARE = 0.25  # of that.  The name of a smaller file says so, since its size on disk does not
+SMALL, LARGE = "small-", "part-"
+SMALL_FILES_MAX = 8
+ROWS_AT_ONCE = 65_536
+
+
+class Rows:
+    """Of a loaded table.  It remembers eight bytes for each record, to know which file has it."""
+
+    def __init__(self, table: Table, key_columns: Sequence[str]) -> None:
+        self._table, self._key_columns = table, key_columns
+        self._hashes: dict[str, Any] = {}  # by file, which never changes: those of its latest rows' keys, sorted
+
+    def all(self) -> Iterator[Any]:
+        """The latest row of each key, in tables of Arrow."""
+        schema = self._table.schema
+        for file in self._table.files():
+            if len(self._hashes_in(file)) if CURRENT in schema.names else True:
+                yield from map(_latest, self._read(file, schema))
+
+    def with_keys(self, keys: Sequence[str]) -> Any:
+        """Their latest rows."""
+        schema, wanted = self._table.schema, pa.array(keys, pa.string())
+        parts = (rows for file in self._files_with(keys) for rows in self._read(file, schema))
+        return pa.concat_tables([schema.empty_table(), *(_latest(rows.filter(_has(rows, wanted))) for rows in parts)])
+
+    def replace(self, keys: Sequence[str], new: Any, erased: Sequence[str] = ()) -> None:
+        """In one commit, put new rows in place of the latest rows of `keys`, and remove all rows of the `erased`."""
+        files, schema = self._table.files(), self._table.schema
+        replaced, gone = pa.array(keys, pa.string()), pa.array(erased, pa.string())
+        touched = self._files_with([*keys, *erased])
+        if erased and CURRENT in schema.names:
+            touched += [file for file in files if file not in touched and self._has_any(file, gone)]
+        if not (touched or len(new)):
+            return
+        if len(small := [file for file in files if file.path.startswith(SMALL)]) >= SMALL_FILES_MAX:
+            touched = list(dict.fromkeys([*touched, *small]))
+        output = _Output(self._table, self._key_columns)
+        for file in touched:
+            for rows in self._read(file, schema):
+                is_dropped = _has(rows, replaced)
+                if CURRENT in schema.names:
+                    is_dropped = pc.and_(is_dropped, _is_latest(rows))
+                output.add(rows.filter(pc.invert(pc.or_(is_dropped, _has(rows, gone)))))
+        output.add(new)
+        self._table.commit(output.finish(), touched)
+
+    def _files_with(self, keys: Sequence[str]) -> list[DataFile]:
+        files, wanted = self._table.files(), _sorted_hashes(keys)
+        self._hashes = {file.path: self._hashes_in(file) for file in files}
+        return [file for file in files if _overlap(self._hashes[file.path], wanted)]
+
+    def _hashes_in(self, file: DataFile) -> Any:
+        if file.path not in self._hashes:
+            schema = pa.schema(field for field in self._table.schema if field.name in (KEY, CURRENT, DELETED))
+            parts = (_latest(rows)[KEY].drop_null().to_pylist() for rows in self._read(file, schema))
+            self._hashes[file.path] = _sorted_hashes([key for part in parts for key in part])
+        return self._hashes[file.path]
+
+    def _has_any(self, file: DataFile, keys: Any) -> bool:
+        schema = pa.schema([self._table.schema.field(KEY)])
+        return any(pc.any(_has(rows, keys)).as_py() for rows in self._read(file, schema))
+
+    def _read(self, file: DataFile, schema: Any) -> Iterator[Any]:
+        """A file lacks the columns that were added after it."""
+        with self._table.open_file(file) as source:
+            reader = pq.ParquetFile(source, pre_buffer=False)
+            present = set(reader.schema_arrow.names)
+            names = [name for name in schema.names if name in present]
+            for batch in reader.iter_batches(ROWS_AT_ONCE, columns=names, use_threads=False):
+                arrays = [batch[name] if name in present else pa.nulls(len(batch)) for name in schema.names]
+                yield pa.table(arrays, schema=schema)
+
+
+def _sorted_hashes(keys: Sequence[str]) -> Any:
+    return np.sort(np.fromiter(map(xxh3_64_intdigest, map(str.encode, keys)), np.uint64, len(keys)))
+
+
+def _overlap(hashes: Any, wanted: Any) -> bool:
+    return bool(len(hashes) and (hashes.take(hashes.searchsorted(wanted), mode="clip") == wanted).any())
+
+
+def _has(rows: Any, keys: Any) -> Any:
+    return pc.is_in(rows[KEY], keys)
+
+
+def _is_latest(rows: Any) -> Any:
+    """In a history, a deleted record's last version says how far the table has come with it."""
+    return pc.or_kleene(rows[CURRENT], rows[DELETED]).fill_null(False)
+
+
+def _latest(rows: Any) -> Any:
+    return rows.filter(_is_latest(rows)) if CURRENT in rows.schema.names else rows
+
+
+class _Output:
+    """The new files of one commit."""
+
+    def __init__(self, table: Table, key_columns: Sequence[str]) -> None:
+        self._table = table
+        self._numbers = [each.name for each in table.schema if each.name in key_columns and each.type == pa.int64()]
+        self._latest: list[Any] = []
+        self._past: list[Any] = []
+        self._added: list[AddAction] = []
+
+    def add(self, rows: Any) -> None:
+        self._add_to(self._latest, _latest(rows))
+        if CURRENT in rows.schema.names:
+            self._add_to(self._past, rows.filter(pc.invert(_is_latest(rows))))
+
+    def _add_to(self, pending: list[Any], rows: Any) -> None:
+        if len(rows):
+            pending.append(rows)
+        if sum(each.nbytes for each in pending) >= FILE_BYTES:
+            self._write(pending)
+
+    def finish(self) -> list[AddAction]:
+        for pending in filter(None, (self._latest, self._past)):
+            self._write(pending)
+        return self._added
+
+    def _write(self, pending: list[Any]) -> None:
+        rows, sink = pa.concat_tables(pending), pa.BufferOutputStream()
+        pending.clear()
+        repeating = [name for name in rows.schema.names if name not in (*OWN, *self._numbers)]
+        pq.write_table(rows, sink, ROWS_AT_ONCE, use_dictionary=repeating, store_schema=False)
+        name = f"{SMALL if rows.nbytes < SMALL_SHARE * FILE_BYTES else LARGE}{uuid4()}.parquet"
+        self._added.append(self._table.put_file(name, sink.getvalue(), self._statistics(rows)))
+
+    def _statistics(self, rows: Any) -> str:
+        """They stay in the log after an erasure, so they have no values but the bounds of numeric keys."""
+        bounds = {name: pc.min_max(rows[name]).as_py() for name in self._numbers}
+        return json.dumps({
+            "numRecords": len(rows),
+            "minValues": {name: each["min"] for name, each in bounds.items()},
+            "maxValues": {name: each["max"] for name, each in bounds.items()},
+            "nullCount": {name: rows[name].null_count for name in bounds},
+        })  # fmt: skip

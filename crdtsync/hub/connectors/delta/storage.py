@@ -1,0 +1,183 @@
+"""Where the tables are: a folder or a bucket.  The library reads and writes their logs, and this module their data."""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Protocol
+
+import pyarrow as pa
+
+# The public wrapper of this class cannot write with recent releases of pyarrow.
+from deltalake._internal import DeltaFileSystemHandler
+from deltalake.exceptions import DeltaError
+
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.delta.settings import DeltaSettings
+from crdtsync.support import portable
+
+LOG = "_delta_log"
+REASON_LENGTH_MAX = 400
+
+
+class Storage(Protocol):
+    """Paths are relative to it.  Its methods raise what `reporting` translates."""
+
+    root: str
+    options: dict[str, str] | None  # for the library
+
+    def names(self, folder: str) -> list[str]:
+        """What is in a folder.  Empty if that does not exist."""
+
+    def open(self, path: str) -> Any:
+        """A file of Arrow, for reading."""
+
+    def put(self, path: str, content: Any) -> None:
+        """Write a new file durably, from a buffer of Arrow."""
+
+    def remove(self, folder: str, names: Sequence[str]) -> None:
+        """Delete these files and folders of a folder."""
+
+    def sync_commit(self, table: str, version: int) -> None:
+        """Make a commit that the library has written outlast a power cut."""
+
+    def stamp(self, table: str) -> object:
+        """Costs nothing, and changes with most commits.  None if there is no such thing."""
+
+    def obstacle(self) -> str:
+        """Why no table could be written, if that shows without a write."""
+
+
+def storage_of(settings: DeltaSettings, folder: Path) -> Storage:
+    return Bucket(settings) if settings.is_on_s3 else Folder(folder / os.path.expanduser(settings.path))
+
+
+def folder_name(resource: str) -> str:
+    """A table's name can have characters that a path or a URL cannot."""
+    return re.sub(r"^\.|[^\w.-]", "_", resource)
+
+
+@contextmanager
+def reporting(storage: Storage) -> Iterator[None]:
+    """Turns the failures of the storage and of the libraries into Unavailable."""
+    try:
+        yield
+    except (OSError, DeltaError, pa.ArrowInvalid) as error:
+        reason = " ".join(re.sub(r"\x1b\[[\d;]*m|↳", "", str(error)).split())[:REASON_LENGTH_MAX].rstrip(".")
+        advice = "the bucket, its region and the keys" if storage.options else "the folder and its permissions"
+        raise Unavailable(f"Cannot use {storage.root}: {reason}. Check {advice}.") from error
+
+
+class Folder:
+    options: dict[str, str] | None = None
+
+    def __init__(self, path: Path) -> None:
+        self._path, self.root = path, os.path.abspath(path)
+
+    def names(self, folder: str) -> list[str]:
+        try:
+            return sorted(os.listdir(self._path / folder))
+        except FileNotFoundError:
+            return []
+
+    def open(self, path: str) -> Any:
+        return pa.OSFile(str(self._path / path))
+
+    def put(self, path: str, content: Any) -> None:
+        (self._path / path).write_bytes(content)
+        _sync(self._path / path, (self._path / path).parent)
+
+    def remove(self, folder: str, names: Sequence[str]) -> None:
+        for path in (self._path / folder / name for name in names):
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path)
+            else:
+                path.unlink(missing_ok=True)
+        _sync(self._path / folder)
+
+    def sync_commit(self, table: str, version: int) -> None:
+        log = self._path / table / LOG
+        _sync(log / f"{version:020}.json", log, *([] if version else [log.parent, self._path, self._path.parent]))
+
+    def stamp(self, table: str) -> object:
+        try:
+            found = (self._path / table / LOG).stat()
+        except FileNotFoundError:
+            return None
+        return found.st_ino, found.st_mtime_ns
+
+    def obstacle(self) -> str:
+        nearest = next(path for path in (self._path, *self._path.parents) if path.exists())
+        is_usable = nearest.is_dir() and os.access(nearest, os.W_OK | os.X_OK)
+        return "" if is_usable else f"{nearest} is not a folder that this user can write to."
+
+
+def _sync(*paths: Path) -> None:
+    for path in paths:
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            portable.sync_file(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+class Bucket:
+    """S3's conditional writes decide between two commits, so it needs no lock service."""
+
+    def __init__(self, settings: DeltaSettings) -> None:
+        self.root = settings.path.rstrip("/")
+        seconds = f"{math.ceil(settings.timeout)}s"
+        options = {
+            "aws_endpoint_url": settings.endpoint_url,
+            "aws_region": settings.region or os.environ.get("AWS_REGION") or "us-east-1",
+            "aws_access_key_id": settings.access_key_id,
+            "aws_secret_access_key": settings.secret_access_key,
+            "aws_session_token": settings.session_token,
+            "AWS_EC2_METADATA_DISABLED": "true" if settings.access_key_id else "",
+            "allow_http": "true" if settings.endpoint_url.startswith("http://") else "",
+            "timeout": seconds,
+            "retry_timeout": seconds,
+            "max_retries": "2",  # the hub tries again too, and shows that it does
+        }
+        self.options: dict[str, str] | None = {name: value for name, value in options.items() if value}
+
+    @cached_property
+    def _files(self) -> Any:
+        return DeltaFileSystemHandler(self.root, self.options)
+
+    def names(self, folder: str) -> list[str]:
+        found = self._files.get_file_info_selector(folder, True, False)
+        return sorted(each.base_name for each in found)
+
+    def open(self, path: str) -> Any:
+        return pa.PythonFile(self._files.open_input_file(path))
+
+    def put(self, path: str, content: Any) -> None:
+        stream = self._files.open_output_stream(path)
+        stream.write(content.to_pybytes())
+        stream.close()
+
+    def remove(self, folder: str, names: Sequence[str]) -> None:
+        for name in names:
+            delete = self._files.delete_file if name.endswith(".parquet") else self._remove_any
+            delete(f"{folder}/{name}")
+
+    def _remove_any(self, path: str) -> None:
+        self._files.delete_dir(path)
+        self._files.delete_file(path)
+
+    def sync_commit(self, table: str, version: int) -> None:
+        """S3 answers only once it is stored."""
+
+    def stamp(self, table: str) -> object:
+        return None
+
+    def obstacle(self) -> str:
+        self.names("")
+        return ""

@@ -1,0 +1,1 @@
+"""Delta Lake as a target.  Polars reads what the hub has written."""

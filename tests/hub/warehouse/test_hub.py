@@ -1,0 +1,127 @@
+"""A hub from the file of `hub init`, between SQLite and a folder, on the virtual clock."""
+
+import shutil
+from decimal import Decimal
+
+import polars
+import pyarrow as pa
+import pytest
+from deltalake import write_deltalake
+
+from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations.verify import verify
+from tests.hub.clock import clock
+from tests.hub.whole_databases.copying import is_in_step
+from tests.hub.whole_databases.databases import init
+
+
+def has(lake, name, columns, expected):
+    for _ in range(40):
+        clock.sleep(1)
+        if lake.rows(name, *columns.split()) == expected:
+            return
+    assert lake.rows(name, *columns.split()) == expected
+
+
+def test_a_database_is_copied_and_followed_through_migrations(hub, written, shop, lake):
+    shop.run(
+        'CREATE TABLE "order lines" (a INTEGER, b TEXT, at DATETIME, PRIMARY KEY (a, b))',
+        """INSERT INTO "order lines" VALUES (1, 'x/y', '2026-01-02 03:04:05')""",
+        "CREATE TABLE visit (page TEXT)",
+        "INSERT INTO visit VALUES ('home'), ('home'), ('cart')",
+    )
+    running = hub(written(shop, lake))
+    has(lake, "customer", "id name credit", [(1, "Ada", Decimal("10.50")), (2, "Grace", None)])
+    assert lake.frame("customer").schema["credit"] == polars.Decimal(8, 2)
+    has(lake, "order_lines", "a b", [(1, "x/y")])
+    has(lake, "visit", "page", [("cart",), ("home",), ("home",)])
+    shop.run(
+        "ALTER TABLE customer ADD COLUMN born DATE",
+        "UPDATE customer SET born = '1815-12-10', id = 3 WHERE id = 1",
+        "DELETE FROM customer WHERE id = 2",
+        "UPDATE visit SET page = 'cart' WHERE rowid = 1",
+        "CREATE TABLE coupon (code TEXT PRIMARY KEY)",
+        "INSERT INTO coupon VALUES ('ten')",
+    )
+    has(lake, "coupon", "code", [("ten",)])
+    has(lake, "customer", "id name", [(3, "Ada")])
+    assert str(lake.frame("customer")["born"][0]) == "1815-12-10"
+    has(lake, "visit", "page", [("cart",), ("cart",), ("home",)])
+    assert is_in_step(running)
+
+
+def test_a_history_begins_with_the_rows_that_exist_and_has_every_version(hub, written, shop, lake, tmp_path):
+    text = written(shop, lake, "history")
+    with hub(text.replace('entity = "*"\ndirection = "out"', 'entity = "*"\nexcept = ["customer"]\ndirection = "out"')):
+        clock.sleep(3)
+    running = hub(text)
+    has(lake, "customer", "name _current", [("Ada", True), ("Grace", True)])
+    commits = lake.table("customer").version()
+    shop.run(*(f"UPDATE customer SET credit = {credit} WHERE id = 2" for credit in (1, 2, 3, 4, 5, 6)))
+    has(
+        lake,
+        "customer",
+        "credit",
+        sorted([(Decimal(f"{each:.2f}"),) for each in (10.5, *range(1, 7))] + [(None,)], key=repr),
+    )
+    assert lake.table("customer").version() == commits + 1
+
+    shop.run("ALTER TABLE customer ADD COLUMN city TEXT")
+    clock.sleep(10)
+    shop.run("UPDATE customer SET city = 'London' WHERE id = 1", "DELETE FROM customer WHERE id = 2")
+    clock.sleep(3)
+    versions = lake.frame("customer").sort("id", "_valid_from")
+    assert versions.select("city", "_current").rows()[:2] == [(None, False), ("London", True)]
+    assert versions["_deleted"].to_list() == [False] * 8 + [True]
+    assert versions["_valid_to"][2:-1].to_list() == versions["_valid_from"][3:].to_list()
+    assert is_in_step(running)
+
+
+def test_a_version_that_does_not_fit_is_the_only_dead_letter(hub, written, shop, lake):
+    running = hub(written(shop, lake, "history"))
+    has(lake, "customer", "name", [("Ada",), ("Grace",)])
+    shop.run(*(f"UPDATE customer SET credit = {credit} WHERE id = 1" for credit in (1, 2.125, 3)))
+    has(lake, "customer", "credit", [(Decimal("1.00"),), (Decimal("10.50"),), (Decimal("3.00"),), (None,)])
+    (letter,) = views.dead_letters(running.pipeline.state)
+    assert "decimal(8,2)" in letter["reason"]
+
+
+@pytest.mark.parametrize("mode", ["current", "history"])
+def test_verification_repairs_a_table_and_forget_reaches_its_old_files(hub, written, shop, lake, tmp_path, mode):
+    shop.run("INSERT INTO customer VALUES (3, 'Gone', 0)")
+    running = hub(written(shop, lake, mode))
+    has(lake, "customer", "name", [("Ada",), ("Gone",), ("Grace",)])
+    before = lake.table("customer").version()
+    shop.run("UPDATE customer SET name = 'Ada Lovelace' WHERE id = 1", "DELETE FROM customer WHERE id = 3")
+    clock.sleep(5)
+    lake.table("customer").restore(before)
+    lake.table("customer").delete("id = 2")
+    verify(running.pipeline.state, wait=60)
+    clock.sleep(5)
+    present = lake.frame("customer").filter(polars.col("_current") if mode == "history" else True)
+    assert sorted(present["name"]) == ["Ada Lovelace", "Grace"]
+
+    places = actions.forget(running.pipeline.state, "customer", "1")
+    assert [each["status"] for each in places if each["place"] == "lake"] == ["erased"]
+    assert lake.mentions("customer", "Ada") == [] and lake.mentions("customer", "Grace")
+
+    shutil.rmtree(tmp_path / "lake/customer")
+    has(lake, "customer", "id name", [(2, "Grace")])
+
+
+def test_a_table_of_somebody_elses_holds_up_only_its_own_flow(hub, written, shop, lake, tmp_path):
+    shop.run("CREATE TABLE coupon (code TEXT PRIMARY KEY)", "INSERT INTO coupon VALUES ('ten')")
+    text = written(shop, lake)
+    write_deltalake(tmp_path / "lake/customer", pa.table({"id": [1], "name": ["theirs"]}))
+    theirs = lake.files("customer")
+    assert "the hub did not create it" in init(tmp_path, shop, lake, options=["--force"]).err
+    hub(text)
+    has(lake, "coupon", "code", [("ten",)])
+    assert lake.files("customer") == theirs
+    shutil.move(tmp_path / "lake/customer", tmp_path / "theirs")
+    has(lake, "customer", "name credit", [("Ada", Decimal("10.50")), ("Grace", None)])
+
+
+def test_init_refuses_to_read_a_lake(shop, lake, tmp_path):
+    for done in init(tmp_path, lake, shop), init(tmp_path, shop, lake, options=["--two-way"]):
+        assert done.code and "only written" in done.err

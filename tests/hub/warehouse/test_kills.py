@@ -1,0 +1,146 @@
+"""Chinook goes from PostgreSQL to MinIO, with a history, while it is written and the hub is killed."""
+
+import gzip
+import random
+import signal
+import threading
+import time
+from contextlib import contextmanager
+from itertools import count, pairwise
+
+import polars
+import pytest
+
+from crdtsync.hub.operations.actions import forget
+from tests.cli.running import call, started
+from tests.hub.servers import sample
+from tests.hub.whole_databases.databases import Postgres
+from tests.system.integration.waiting import until
+
+KILLS, PATIENCE = 20, 300
+HISTORY = """
+[[flows]]
+system = "lake"
+entity = "track"
+direction = "out"
+table_like = "{source}"
+every = "500ms"
+
+[[flows]]
+system = "lake"
+entity = "track"
+direction = "out"
+resource = "track_history"
+mode = "history"
+table_like = "{source}"
+every = "500ms"
+"""
+SALE = """
+    BEGIN;
+    INSERT INTO invoice (customer_id, invoice_date, total) VALUES ({customer}, now(), 0);
+    INSERT INTO invoice_line (invoice_id, track_id, unit_price, quantity)
+        SELECT currval(pg_get_serial_sequence('invoice', 'invoice_id')), track_id, unit_price, 2
+        FROM track WHERE track_id BETWEEN {track} AND {track} + 2;
+    UPDATE invoice SET total = {number} * 0.01 WHERE invoice_id = (SELECT max(invoice_id) FROM invoice);
+    UPDATE track SET milliseconds = {number} WHERE track_id = 1;
+    UPDATE track SET unit_price = unit_price + 0.01 WHERE track_id = {track};
+    DELETE FROM invoice_line WHERE invoice_line_id = {line};
+    DELETE FROM playlist_track WHERE track_id = {track};
+    COMMIT"""
+
+
+@contextmanager
+def steady_sales(database):
+    """Yields their numbers.  Each is also a version of the first track."""
+    chance, stop, sold = random.Random(1), threading.Event(), []
+
+    def sell():
+        with database.cursor() as cursor:
+            for number in count(1):
+                values = {"customer": chance.randint(1, 59), "track": chance.randint(2, 3500)}
+                cursor.execute(SALE.format(number=number, line=chance.randint(1, 2240), **values))
+                sold.append(number)
+                if stop.wait(0.1):
+                    return
+
+    (thread := threading.Thread(target=sell)).start()
+    try:
+        yield sold
+        assert thread.is_alive()
+    finally:
+        stop.set()
+        thread.join()
+
+
+def commits(lake):
+    return sum(key.endswith(".json") for key in lake.bucket.objects())
+
+
+def differing(database, lake):
+    found = []
+    for (name,) in database.run("SELECT tablename FROM pg_tables WHERE schemaname = 'public' AND tablename !~ 'crdt'"):
+        with database.cursor() as cursor:
+            cursor.execute(f"SELECT * FROM {name}")
+            columns, rows = [column.name for column in cursor.description], sorted(cursor.fetchall(), key=repr)
+        found += [] if lake.rows(name, *columns) == rows else [name]
+    return found
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3000)
+def test_polars_reads_the_rows_and_sums_of_the_source_after_kills(tmp_path, written, postgres_dsn, lake_on_s3):
+    database, lake, chance = Postgres(postgres_dsn), lake_on_s3, random.Random(2)
+    script = gzip.decompress(sample("chinook/postgresql.sql.gz").read_bytes()).decode("utf-8-sig")
+    database.run(script.partition("\\c chinook_serial;")[2], "UPDATE track SET milliseconds = 0 WHERE track_id = 1")
+    text, file = written(database, lake), tmp_path / "hub.toml"
+    file.write_text(text + HISTORY.format(source=database.run("SELECT current_database()")[0][0]))
+
+    with steady_sales(database) as sold:
+        for kill in range(KILLS):
+            if kill == KILLS // 2:
+                database.run("ALTER TABLE invoice ADD COLUMN tip numeric(6, 3)", "UPDATE invoice SET tip = total / 8")
+            wanted = commits(lake) + chance.randint(1, 12)
+            with started(tmp_path / "data", "--hub", str(file)) as process:
+                while commits(lake) < wanted:
+                    assert process.process.poll() is None, process.stderr
+                    time.sleep(0.3)
+                time.sleep(chance.uniform(0, 0.5))  # only varies the moment of the kill
+                assert process.end(signal.SIGKILL) == -signal.SIGKILL, process.stderr
+            assert "Traceback" not in process.stderr, process.stderr
+
+    def versions():
+        return lake.frame("track_history").sort("track_id", "_valid_from")
+
+    with started(tmp_path / "data", "--hub", str(file)) as process:
+        until(lambda: time.sleep(2) or not differing(database, lake), PATIENCE)
+        prices = database.run("SELECT track_id, unit_price, milliseconds FROM track ORDER BY 1")
+        current = polars.col("_current"), ("track_id", "unit_price", "milliseconds")
+        until(lambda: time.sleep(1) or versions().filter(current[0]).select(current[1]).rows() == prices, PATIENCE)
+        verified = call("hub", "verify", "--node", process.addresses["clients"])
+        assert verified.code == 0, verified
+        assert not [line for line in process.lines if "lake." in line and "repairs" in line], process.stderr
+
+    lines, invoices = lake.frame("invoice_line"), lake.frame("invoice")
+    assert invoices.schema["total"] == polars.Decimal(10, 2) and invoices.schema["tip"] == polars.Decimal(6, 3)
+    assert [(invoices["total"].sum(), invoices["tip"].sum())] == database.run(
+        "SELECT sum(total), sum(tip) FROM invoice"
+    )
+    revenue = (lines["unit_price"] * lines["quantity"]).sum()
+    assert [(revenue,)] == database.run("SELECT sum(unit_price * quantity) FROM invoice_line")
+    # The history begins with the version that the first copy has found, and has each later one once.
+    first_track = versions().filter(polars.col("track_id") == 1)
+    numbers = first_track["milliseconds"].to_list()
+    assert numbers == list(range(numbers[0], sold[-1] + 1)) and len(numbers) > len(sold) / 2
+    assert all(one[1] == other[0] for one, other in pairwise(first_track.select("_valid_from", "_valid_to").rows()))
+
+
+@pytest.mark.long
+def test_forget_reaches_the_old_objects_of_a_bucket(hub, written, shop, lake_on_s3):
+    running, lake = hub(written(shop, lake_on_s3, "history")), lake_on_s3
+    until(lambda: time.sleep(0.5) or lake.rows("customer", "name") == [("Ada",), ("Grace",)], PATIENCE)
+    shop.run("UPDATE customer SET name = 'Ada Lovelace' WHERE id = 1")
+    until(lambda: time.sleep(0.5) or len(lake.rows("customer", "name")) == 3, PATIENCE)
+    lake.bucket.client.put_object(Bucket=lake.bucket.name, Key="lake/customer/_change_data/theirs", Body=b"Ada")
+    places = forget(running.pipeline.state, "customer", "1", wait=PATIENCE)
+    assert [each["status"] for each in places if each["place"] == "lake"] == ["erased"]
+    assert lake.mentions("customer", "Ada") == [] and lake.rows("customer", "name") == [("Grace",)]
