@@ -115,7 +115,7 @@ HUB_LAYERS = [
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}
 # `import crdtsync` and what embeds it stay light.
 HEAVY = {
-    "numpy": {"rows.columns"},  # which the first bulk call loads
+    "numpy": {"rows.columns", "hub.connectors.delta.rows"},  # the first bulk call loads the former
     "grpc": {"transport", "security", "service", "client", "devtools.bench"},
     "grpc_health": {"service"},
     "grpc_reflection": {"service"},

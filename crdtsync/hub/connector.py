@@ -196,6 +196,8 @@ class Transition:
     before: dict[str, Any] | None  # the record, as `Write.data` is; None for a creation, a snapshot and an erasure
     system: str = ""  # in which the change was made
     transaction: str = ""  # of that system, if it has any
+    # If the connector `keeps_versions`: the record's changes before this one, oldest first.  Apply all of them or none.
+    earlier: Sequence[Write] = ()
 
 
 @dataclass(slots=True)
@@ -348,6 +350,15 @@ class Connector:
     @classmethod
     def renames_in_place(cls, flow: Flow) -> bool:
         """Whether `write` changes a key in place; see `Write`.  The system's events must then show changes of keys."""
+        return False
+
+    @classmethod
+    def keeps_versions(cls, flow: Flow) -> bool:
+        """Whether the target of a flow with `deliver = "changes"` has each record's versions, and ignores repeats.
+
+        A write then brings `Transition.earlier` along, the flow begins with a snapshot of each record, and it is
+        verified: `scan` returns the present versions, and a repair is a snapshot, or a deletion of that kind.
+        """
         return False
 
     def validate(self) -> list[Problem]:

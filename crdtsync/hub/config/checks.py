@@ -241,7 +241,11 @@ def _directions(config: HubConfig, connector: Connector) -> Iterator[Problem]:
                 f"With these settings, {kind} cannot be written to. Its page says which it needs.", flow, "direction"
             )
         if flow.table_like and not (connector.can("catalogue") and connector_can(config, flow.table_like, "catalogue")):
-            yield Problem("`table_like` works between PostgreSQL, MySQL and SQLite.", flow, "table_like")
+            yield Problem(
+                "`table_like` works between PostgreSQL, MySQL and SQLite, and from those to Delta Lake.",
+                flow,
+                "table_like",
+            )
         if flow.inbound and not (pulls or connector.can("receive")):
             yield Problem(
                 f"With these settings, {kind} cannot be read. Its page says which it needs.", flow, "direction"
