@@ -240,6 +240,7 @@ class Flow(Table):
     lines: str = ""  # of a shop's shipments: the entity whose records are their lines
     atomic: bool = True  # of an entity with partitions: they write a source's transaction to a database together
     keeps_json_text: bool = False  # a flow of its entity has schema = "whole"; see `kit/json_null.py`
+    has_local_ids: bool = False  # its entity has ids = "local"
     own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
 
     @property

@@ -47,7 +47,7 @@ VARIABLE = re.compile(r"\$(\$?)\{(\w+)(?::-([^}]*))?\}")
 SECRET_KEY = re.compile(r"secret|password|token|key|authorization", re.IGNORECASE)
 PASSWORD = re.compile(r"://[^/:@\s]*:([^@\s]+)@|password\s*=\s*(?:'([^']+)'|([^\s&]+))")
 # Attributes of a system or a flow that are no keys.
-FILLED_IN = ("settings", "options", "fields", "foreign_keys", "keeps_json_text", "own_keys")
+FILLED_IN = ("settings", "options", "fields", "foreign_keys", "keeps_json_text", "has_local_ids", "own_keys")
 DATABASES = ("postgres", "mysql", "sqlite")
 SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
 
@@ -292,6 +292,7 @@ class _Reader:
         flow, options = self.split(self.with_defaults(table), Flow, self.connectors[table["system"]].Options, keys)
         entity = self.config.entities[flow.entity]
         flow.options, flow.fields, flow.foreign_keys = options, entity.fields, entity.foreign_keys
+        flow.has_local_ids = entity.ids == "local"
         keyless.spell_out(self.config, flow)
         if flow.sells is not None and not flow.sells.field:
             flow.sells.field = stock.only_ledger(entity.fields)

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from decimal import Decimal
 from typing import Annotated, Any, Literal
 from urllib.parse import unquote
@@ -230,12 +230,15 @@ def number(value: Any) -> int | float:
     raise ValueError(f"{str(value)[:60]!r} is not a number below 2**63")
 
 
-def seconds(value: Any) -> float:
-    """Seconds since 1970 from ISO 8601 text (UTC unless it has a zone), seconds or milliseconds.  Raises ValueError."""
+def seconds(value: Any, zone: tzinfo = UTC) -> float:
+    """Seconds since 1970 from ISO 8601 text (in `zone` unless it has one), seconds or milliseconds.
+
+    Raises ValueError.
+    """
     try:
         if isinstance(value, str) and value[4:5] == "-":
             moment = datetime.fromisoformat(value.upper())
-            return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
+            return (moment if moment.tzinfo else moment.replace(tzinfo=zone)).timestamp()
         found = number(value)
         if abs(found) < MILLISECONDS_FROM * 1000:
             return found / 1000 if found >= MILLISECONDS_FROM else found

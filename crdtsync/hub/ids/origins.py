@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config.ids import IdColumns
+from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.ids.keys import as_id
 from crdtsync.hub.records.work import Work
@@ -33,8 +34,12 @@ def origins_of(config: HubConfig, store: State, entity: str) -> Origins:
 
 
 def _flows_of(config: HubConfig, entity: str, *, has_own_ids: bool) -> list[Flow]:
-    flows = config.flows_about(entity)
-    return [flow for flow in flows if config.extension.traits(config, flow).has_own_ids == has_own_ids]
+    return [flow for flow in config.flows_about(entity) if _has_own_ids(config, flow) == has_own_ids]
+
+
+def _has_own_ids(config: HubConfig, flow: Flow) -> bool:
+    connector = connector_class(config.systems[flow.system].type)
+    return config.extension.traits(config, flow).has_own_ids or connector.has_own_ids(flow)
 
 
 def _has_records(store: State, entity: str) -> bool:

@@ -22,7 +22,7 @@ from crdtsync.hub.ids.ranges.preview import Preview
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.leases.settings import coordinator_for
 from crdtsync.hub.operations.reading import Row
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.triggers.advice import foresee
 
 
@@ -31,7 +31,7 @@ def check(
 ) -> Iterator[Row]:
     """Findings as they are made: level (`error`, `warning` or `ok`), where (`file:line`), system and message.
 
-    A system without errors gets one `ok`, and one for each of its ranges of ids.
+    A system without errors gets one `ok`.  So does each of its ranges of ids, and what its check has seen.
     Systems are only checked once the file is valid.
     """
     try:
@@ -82,7 +82,9 @@ def check_system(
 
     `answers` has the identities of the systems that were checked before, and gets this one's.
     """
-    problems = _system(config, name, connect, {} if answers is None else answers)
+    problems, seen = _system(config, name, connect, {} if answers is None else answers)
+    for flow, text in seen:
+        yield finding("ok", config.where(*keys_of(config, name, Problem(text, flow))), name, config.redact(text))
     for problem in problems:
         where = config.where(*keys_of(config, name, problem))
         yield finding("warning" if problem.warning else "error", where, name, config.redact(problem.message))
@@ -129,8 +131,11 @@ def _connected(connector: Connector) -> Iterator[Problem]:
             yield problem
 
 
-def _system(config: HubConfig, name: str, connect: bool, answers: dict[str, Identity]) -> list[Problem]:
-    system, found = config.systems[name], []
+def _system(
+    config: HubConfig, name: str, connect: bool, answers: dict[str, Identity]
+) -> tuple[list[Problem], list[tuple[Flow, str]]]:
+    """Its problems, and what else the check has seen."""
+    system, found, seen = config.systems[name], [], []
     has_leases = config.hub.coordination != "majority"
     if len(set(system.nodes)) == 2 and system.quorum and not has_leases:
         message = (
@@ -150,6 +155,7 @@ def _system(config: HubConfig, name: str, connect: bool, answers: dict[str, Iden
             for problem in checks if connect else ():
                 if problem not in found:
                     found.append(problem)
+            seen = connector.seen_by_check()
             found += [Problem(text, warning=True) for text in foresee(config, None, connector)[1]] if connect else []
             found += connector.check_fence() if connect and has_leases else []
             if connect and (identity := identify(connector)) is not None:
@@ -160,4 +166,4 @@ def _system(config: HubConfig, name: str, connect: bool, answers: dict[str, Iden
         found.append(Problem(str(error)))
     except Exception as error:
         found.append(Problem(f"The check failed with {type(error).__name__}: {error}"))
-    return found
+    return found, seen

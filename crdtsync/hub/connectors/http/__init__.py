@@ -1,36 +1,73 @@
-"""HTTP: webhooks, CloudEvents and Dapr pub/sub in both directions, and polling of JSON APIs."""
+"""HTTP: REST APIs, webhooks, CloudEvents and Dapr pub/sub in both directions, and polling of JSON APIs.
+
+| module                          | holds                                                               |
+|---------------------------------|---------------------------------------------------------------------|
+| `settings`, `options`           | the keys of a system and of a flow                                  |
+| `api`, `auth/`, `budget`        | sends one request, with the credentials and within the rate allowed |
+| `calls`                         | makes requests of the calls that a flow describes                   |
+| `poller`, `paging`, `records`   | read a listing page by page                                         |
+| `rest/`                         | reads and writes the single records of a REST resource              |
+| `receiver`, `gate`              | take webhooks                                                       |
+| `sender`                        | sends them                                                          |
+| `checks`                        | the read of `crdtsync hub check`                                    |
+"""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
+from pathlib import Path
 from typing import Any
 
-from crdtsync.hub.connector import Connector, Page, Problem, Receipt, Request, Result, Unavailable, Write
+from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Request, Result, Write
 from crdtsync.hub.connectors import messages
+from crdtsync.hub.connectors.http import checks
+from crdtsync.hub.connectors.http.api import Api
+from crdtsync.hub.connectors.http.options import HttpOptions
+from crdtsync.hub.connectors.http.paging import Listed
 from crdtsync.hub.connectors.http.poller import Poller
 from crdtsync.hub.connectors.http.receiver import Receiver
-from crdtsync.hub.connectors.http.sender import send
-from crdtsync.hub.connectors.http.settings import HttpOptions, HttpSettings
-from crdtsync.hub.connectors.httpclient import HttpClient, without_secrets
+from crdtsync.hub.connectors.http.rest import hints, shape
+from crdtsync.hub.connectors.http.rest.reader import Reader
+from crdtsync.hub.connectors.http.rest.resource import Resource
+from crdtsync.hub.connectors.http.rest.writer import Writer
+from crdtsync.hub.connectors.http.sender import one_by_one, send
+from crdtsync.hub.connectors.http.settings import HttpSettings
+from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.kit.identities import Identity
-from crdtsync.hub.spec import Flow
+from crdtsync.hub.spec import Flow, System
 
 
 class Http(Connector):
     Settings = HttpSettings
     Options = HttpOptions
 
+    def __init__(self, system: System, flows: Sequence[Flow], folder: Path) -> None:
+        super().__init__(system, flows, folder)
+        # By the name of the flow.
+        self._pollers: dict[str, Poller] = {}
+        self._readers: dict[str, Reader] = {}
+        self._writers: dict[str, Writer] = {}
+        self._pages_seen: list[tuple[Flow, str]] = []  # by `check`
+
     @classmethod
     def defaults(cls, flow: Mapping[str, Any]) -> dict[str, Any]:
         # The rest of a batch that is throttled half-way uses up an attempt, so a batch is no longer than `attempts`.
-        return {"batch_size": 8}
+        defaults: dict[str, Any] = {"batch_size": 8}
+        if flow.get("format") == "rest":
+            defaults["path"] = flow.get("resource", "")
+            defaults["resource"] = str(flow.get("path", "")).partition("?")[0].strip("/").replace("/", ".")
+        return defaults
+
+    @classmethod
+    def has_own_ids(cls, flow: Flow) -> bool:
+        return shape.has_generated_key(flow)
 
     @cached_property
-    def client(self) -> HttpClient:
-        ca_file = self.settings.ca_file and str(self.folder / self.settings.ca_file)
-        return HttpClient(timeout=self.settings.timeout, ca_file=ca_file)
+    def client(self) -> Api:
+        return Api(self)
 
     @cached_property
     def receiver(self) -> Receiver:
@@ -44,16 +81,21 @@ class Http(Connector):
     def can(self, method: str) -> bool:
         if method == "receive":
             return self.receiver.gate.configured
+        if method in ("fetch", "complete_webhooks"):
+            return any(flow.options.is_rest for flow in self.polled.values())
         return bool(self.polled) if method in ("poll", "scan", "identity") else super().can(method)
 
     def validate(self) -> list[Problem]:
         found = messages.broker_problems(self.flows, "topic") if self.settings.dapr_pubsub else []
+        found += self.client.problems() if self.settings.oauth else []
         first: dict[str, Flow] = {}
         for flow in self.flows:
             if (flow.outbound or flow.options.path) and not self.settings.url:
                 found.append(Problem(f"Add `url` to [systems.{self.system.name}].", flow, "system"))
             if flow.options.format == "debezium" and self.settings.dapr_pubsub:
                 found.append(Problem("Dapr carries CloudEvents. Remove `format`.", flow, "format"))
+            if flow.options.is_rest:
+                found += shape.problems(flow, self.flows)
             if not flow.inbound:
                 continue
             if self.polled and not (flow.options.path and flow.resource):
@@ -70,17 +112,21 @@ class Http(Connector):
 
     def check(self) -> list[Problem]:
         found = []
-        for flow in self.polled.values():
-            poller = Poller(self.client, self.settings, flow)
-            try:
-                events, _ = next(poller.pages(poller.url))
-                found += [Problem(event.error, flow, "path", warning=True) for event in events if event.error][:1]
-            except Unavailable as error:
-                found.append(Problem(str(error), flow, "path"))
-        if not (self.settings.signing_secret or self.settings.token or self.settings.headers):
+        written = {flow.resource: flow for flow in self.flows if flow.options.is_rest}
+        for flow in (written | self.polled).values():
+            problems, description = checks.first_page(self._poller(flow), flow)
+            # An API that is only written need not have a listing.
+            found += [each if flow.inbound else replace(each, warning=True) for each in problems]
+            self._pages_seen += [(flow, description)] * bool(description)
+        settings = self.settings
+        if not (settings.signing_secret or settings.token or settings.headers or settings.logs_in):
             message = "The receiver cannot authenticate these requests. Set signing_secret or token."
-            found += [Problem(message, flow, "system", warning=True) for flow in self.flows if flow.outbound]
+            senders = [flow for flow in self.flows if flow.outbound and not flow.options.is_rest]
+            found += [Problem(message, flow, "system", warning=True) for flow in senders]
         return found
+
+    def seen_by_check(self) -> list[tuple[Flow, str]]:
+        return self._pages_seen
 
     def identity(self) -> Identity:
         """An API has no common way to say who it is, so only a change of its address shows."""
@@ -89,6 +135,10 @@ class Http(Connector):
     def receive(self, request: Request) -> Receipt:
         return self.receiver.receive(request)
 
+    def complete_webhooks(self, events: list[Event]) -> list[Event]:
+        readers = {name: self._reader(flow) for name, flow in self.polled.items() if flow.options.is_rest}
+        return hints.completed(events, readers)
+
     def poll(self, position: Any) -> Iterator[Page]:
         """The position is {resource: time}.  It advances only after the last page, because pages come in any order."""
         since = dict(position or {})
@@ -96,8 +146,9 @@ class Http(Connector):
             started = time.time()
             latest = since.get(resource, started)
             if resource in since:
-                poller = Poller(self.client, self.settings, flow)
-                for events, _ in poller.pages(poller.url_since(latest)):
+                poller = self._poller(flow)
+                for page, _ in poller.pages(poller.url_since(latest)):
+                    events = self._events(flow, page)
                     latest = max([latest, *(event.time or 0 for event in events if not event.error)])
                     yield Page(events)
             since[resource] = min(latest, started)  # a change during the pass may be on a page that was already read
@@ -109,16 +160,41 @@ class Http(Connector):
         return bool(not flow.options.may_filter if flow.options.complete is None else flow.options.complete)
 
     def proves_absence(self, flow: Flow) -> bool:
-        """An API may list only recent records, or have pages that `paging` does not follow."""
-        return bool(flow.options.complete)
+        """An API may list only recent records, or have pages that `paging` does not follow.  A read settles it."""
+        return bool(flow.options.complete or (flow.options.is_rest and flow.options.read is not False))
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
-        poller = Poller(self.client, self.settings, flow)
-        for events, following in poller.pages(position or poller.url):
-            yield Page(events, following or None)
+        poller, is_empty = self._poller(flow), position is None
+        for page, following in poller.pages(position or poller.url):
+            is_empty &= not page.records
+            if flow.options.is_rest:
+                self._reader(flow).has_listed_nothing = is_empty and not following
+            yield Page(self._events(flow, page), following or None)
+
+    def fetch(self, flow: Flow, refs: Sequence[Any]) -> list[Event]:
+        return self._reader(flow).fetch(refs) if flow.options.is_rest else []
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
-        return send(self.client, self.settings, flow, writes)
+        if not flow.options.is_rest:
+            return send(self.client, self.settings, flow, writes)
+        if flow.name not in self._writers:
+            self._writers[flow.name] = Writer(self._reader(flow), self.flows, self.stored_notes, self.settings.timeout)
+        return one_by_one(self._writers[flow.name].write, writes)
 
     def close(self) -> None:
-        self.client.close()
+        if "client" in vars(self):
+            self.client.close()
+
+    def _poller(self, flow: Flow) -> Poller:
+        if flow.name not in self._pollers:
+            self._pollers[flow.name] = Poller(self.client, self.settings, flow)
+        return self._pollers[flow.name]
+
+    def _reader(self, flow: Flow) -> Reader:
+        if flow.name not in self._readers:
+            resource = Resource(self.client, self._poller(flow), flow)
+            self._readers[flow.name] = Reader(resource, self.flows, self.stored_notes)
+        return self._readers[flow.name]
+
+    def _events(self, flow: Flow, page: Listed) -> list[Event]:
+        return self._reader(flow).events(page) if flow.options.is_rest else self._poller(flow).events(page)

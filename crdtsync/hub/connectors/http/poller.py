@@ -2,104 +2,147 @@
 
 from __future__ import annotations
 
+import logging
 import math
-import re
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
-from urllib.parse import parse_qsl, urlencode, urljoin, urlsplit
 
 from crdtsync.hub.connector import Event, Unavailable
 from crdtsync.hub.connectors import messages
-from crdtsync.hub.connectors.http.records import RecordFields
-from crdtsync.hub.connectors.http.settings import HttpOptions, HttpSettings
-from crdtsync.hub.connectors.httpclient import HttpClient, Response, without_secrets
-from crdtsync.hub.kit import expressions, jsontext
+from crdtsync.hub.connectors.http.api import Api
+from crdtsync.hub.connectors.http.calls import Call, fill, parameter_of, with_parameter
+from crdtsync.hub.connectors.http.options import HttpOptions
+from crdtsync.hub.connectors.http.paging import Listed, Paging
+from crdtsync.hub.connectors.http.records import RecordFields, search, zone_of
+from crdtsync.hub.connectors.http.settings import HttpSettings
+from crdtsync.hub.connectors.httpclient import Response, without_secrets
+from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
 
-NEXT_LINK = re.compile(r'<([^>]*)>[^<]*?;\s*rel\s*=\s*(?:next\b|"(?:[^"]* )?next[ "])', re.IGNORECASE)
+log = logging.getLogger("crdtsync.hub")
+
+JSON = "application/json"
+RECORD_ARRAYS = ("data", "results", "items", "records", "value")
+PAGING_ADVICE = 'Set `paging` and `next` so that the hub reads all pages, or paging = "none" if there is only one'
 
 
 class Poller:
-    def __init__(self, client: HttpClient, settings: HttpSettings, flow: Flow) -> None:
-        self.client, self.resource = client, flow.resource
-        self.options: HttpOptions = flow.options
-        self.url, self.headers = settings.url_of(self.options.path), settings.request_headers()
-        self.fields = RecordFields(self.options)
-        self.param = self.options.page_param or self.options.paging
+    """Of one resource."""
+
+    def __init__(self, api: Api, settings: HttpSettings, flow: Flow) -> None:
+        self._api, self._settings, self._flow = api, settings, flow
+        self._options: HttpOptions = flow.options
+        self._fields, self._call = RecordFields(self._options), self._options.list_call
+        # A path from before there were placeholders may have braces of its own.
+        is_template = self._options.is_rest or self._options.list
+        self.url = self.url_of(self._call.target() if is_template else self._options.path)
+        self.paging, self._has_warned = Paging(self._options, self.url), False
+
+    def url_of(self, target: str) -> str:
+        """With the parameters that all of the flow's requests have."""
+        if query := Call("GET", f"?{self._options.query}").target().removeprefix("?"):
+            target += ("&" if "?" in target else "?") + query
+        return self._settings.url_of(target)
 
     def url_since(self, moment: float) -> str:
-        options, seconds = self.options, max(math.floor(moment - self.options.overlap), 0)
+        options, seconds = self._options, max(math.floor(moment - self._options.overlap), 0)
+        if not options.since_param:
+            return self.url
         iso = datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        value = {"iso": iso, "seconds": seconds, "milliseconds": seconds * 1000}[options.since_format]
-        return _with(self.url, options.since_param, value) if options.since_param else self.url
+        forms = {"iso": iso, "seconds": str(seconds), "milliseconds": str(seconds * 1000)}
+        since = forms.get(options.since_format) or self._local_time(seconds)
+        return with_parameter(self.url, options.since_param, fill(options.since_value or "{since}", {"since": since}))
 
-    def pages(self, url: str) -> Iterator[tuple[list[Event], str]]:
-        """The events of each page from `url` on, with the URL of the page after it, or "" for the last."""
-        mark, count = url, 0  # Brent's cycle detection, which needs no list of all URLs
-        previous: list[Any] = []
-        while url:
-            asked = time.time()
-            response, document, records = self._get(url)
-            url = self._next(url, response, document, len(records))
-            if url == mark or (url and records and records == previous):
-                raise self._failure("repeats its pages. Check `paging`, `page_param` and `next`")
-            count, previous = count + 1, records
-            if count & (count - 1) == 0:
+    def _local_time(self, seconds: int) -> str:
+        """In the hour that a change of the clocks repeats, the API may take a time for the later of the two."""
+        moment = datetime.fromtimestamp(seconds, zone_of(self._options))
+        repeated = moment.replace(fold=1).timestamp() - moment.replace(fold=0).timestamp()
+        return datetime.fromtimestamp(moment.replace(fold=0).timestamp() - repeated, moment.tzinfo).strftime(
+            self._options.since_format
+        )
+
+    def pages(self, url: str, *, warns: bool = True) -> Iterator[tuple[Listed, str]]:
+        """Each page of the listing from `url` on, with the URL of the page after it, or "" for the last."""
+        return self.pages_of(self._call.method, url, self._call.content(), warns=warns)
+
+    def pages_of(
+        self, method: str, url: str, content: dict[str, Any] | None, *, warns: bool = False
+    ) -> Iterator[tuple[Listed, str]]:
+        """Like `pages`, for any call that lists the resource's records."""
+        mark, number, count = url, 0, 0  # Brent's cycle detection, which needs no list of all URLs
+        is_whole, previous = url == self.url, list[Any]()
+        while url and (page := self._get(method, url, content)):
+            if is_whole and not (number or page.records) and self._api.renew():
+                page = self._get(method, url, content) or page  # some APIs answer a revoked token with no records
+            url, number, count = self._api.without_keys(self.paging.after(page)), number + 1, count + len(page.records)
+            if url == mark or (url and page.records and page.records == previous):
+                raise self.failure("repeats its pages. Check `paging`, `page_param` and `next`")
+            previous = page.records
+            if number & (number - 1) == 0:
                 mark = url
-            yield [self._event(record, asked) for record in records], url
+            doubt = "" if url else self.paging.proof_of_more(page, is_first=number == 1)
+            if doubt and self._options.is_rest:
+                raise self.failure(f"{doubt}. {PAGING_ADVICE}")
+            if warns and not url:
+                self._warn(doubt or (self.paging.sign_of_more(page, count, is_first=number == 1) if is_whole else ""))
+            yield page, url
 
-    def _get(self, url: str) -> tuple[Response, Any, list[Any]]:
-        if urlsplit(url)[:2] != urlsplit(self.url)[:2]:
-            raise self._failure(f"links to {without_secrets(url)}. Credentials are sent only to the host in `url`")
-        response = self.client.request("GET", url, headers={"accept": "application/json", **self.headers})
-        if response.status != 200:
+    def _warn(self, doubt: str) -> None:
+        if doubt and not self._has_warned:
+            self._has_warned = True
+            log.warning("%s: %s", self._flow.name, self.failure(f"{doubt}. {PAGING_ADVICE}"))
+
+    def _get(self, method: str, url: str, content: dict[str, Any] | None) -> Listed | None:
+        """None for a page past the end."""
+        asked = time.time()
+        response = self._request(method, url, content)
+        number = parameter_of(url, self.paging.parameter)
+        is_later = self.paging.is_numbered and number not in (None, parameter_of(self.url, self.paging.parameter))
+        if response.status in (404, 416) and is_later:
+            return None
+        if response.status not in (200, 206):
             reason = f"answered {response.status}. Check `url`, `path` and the credentials"
-            raise self._failure(reason, response.retry_after)
+            raise self.failure(reason, response.retry_after)
         try:
             document = jsontext.loads(response.body)
-            records = _search(self.options.records, document)
+            records = self._records(document)
         except ValueError as error:
-            raise self._failure(f"did not send the expected JSON: {error}") from None
+            raise self.failure(f"did not send the expected JSON: {error}") from None
         if not isinstance(records, list):
-            raise self._failure(f"sent no array at `{self.options.records}`. Set `records` to the path of the array")
-        return response, document, records
+            raise self.failure(f"sent no array at `{self._options.records}`. Set `records` to the path of the array")
+        return Listed(url, response, document, records, asked)
 
-    def _next(self, url: str, response: Response, document: Any, count: int) -> str:
-        paging = self.options.paging
-        if paging in ("page", "offset"):
-            given = dict(parse_qsl(urlsplit(url).query)).get(self.param, "")
-            current = int(given) if given.isdecimal() else int(paging == "page")
-            return _with(url, self.param, current + (1 if paging == "page" else count)) if count else ""
-        if self.options.next:
-            found = _search(self.options.next, document)
-        else:
-            found = (link := NEXT_LINK.search(response.headers.get("link", ""))) and link[1]
-        if not found:
-            return ""
-        return _with(url, self.param, found) if paging == "cursor" else urljoin(url, str(found))
+    def _request(self, method: str, url: str, content: dict[str, Any] | None) -> Response:
+        """A call with a body has the page and the time in that.  Positions are URLs all the same."""
+        if content is None:
+            return self._api.request(method, url, headers={"accept": JSON})
+        numbers = {self.paging.parameter: self.paging.is_numbered}
+        numbers[self._options.since_param] = self._options.since_format.endswith("seconds")
+        for name, is_number in numbers.items():
+            if name and (value := parameter_of(url, name)) is not None:
+                content = content | {name: int(value) if is_number and value.isdecimal() else value}
+                url = with_parameter(url, name, None)
+        headers = {"accept": JSON, "content-type": JSON}
+        return self._api.request(method, url, headers=headers, body=jsontext.dumps(content))
 
-    def _event(self, record: Any, asked: float) -> Event:
+    def _records(self, document: Any) -> Any:
+        if self._options.records != "@" or not isinstance(document, dict):
+            return search(self._options.records, document)
+        name = self._options.path.partition("?")[0].rstrip("/").rpartition("/")[2].removesuffix(".json")
+        arrays = (document.get(each) for each in (name, self._flow.resource, *RECORD_ARRAYS))
+        return next((each for each in arrays if isinstance(each, list)), None)
+
+    def event(self, record: Any, asked: float) -> Event:
         if not isinstance(record, dict):
-            return messages.unreadable(self.resource, messages.text_of(record), "The record is not a JSON object")
-        event = Event(self.resource, record, time=asked, current=True)
-        self.fields.apply(event)
+            return messages.unreadable(self._flow.resource, messages.text_of(record), "The record is not a JSON object")
+        event = Event(self._flow.resource, record, time=asked, current=True)
+        self._fields.apply(event)
         return event
 
-    def _failure(self, reason: str, retry_after: float = 0) -> Unavailable:
+    def events(self, page: Listed) -> list[Event]:
+        return [self.event(record, page.asked) for record in page.records]
+
+    def failure(self, reason: str, retry_after: float = 0) -> Unavailable:
         return Unavailable(f"{without_secrets(self.url)} {reason}.", retry_after=retry_after)
-
-
-def _search(expression: str, document: Any) -> Any:
-    if not isinstance(document, dict):
-        return document if expression == "@" else None
-    found = expressions.getter(expression)(document)
-    return None if found is expressions.MISSING else found
-
-
-def _with(url: str, name: str, value: Any) -> str:
-    """The URL with one query parameter set."""
-    parts = urlsplit(url)
-    query = [pair for pair in parse_qsl(parts.query, keep_blank_values=True) if pair[0] != name]
-    return parts._replace(query=urlencode([*query, (name, value)])).geturl()

@@ -10,6 +10,7 @@ from crdtsync.hub.connector import Event, Receipt, Request
 from crdtsync.hub.connectors import change_messages, cloudevents, messages
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.http.records import RecordFields
+from crdtsync.hub.connectors.http.rest import hints
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow, System
 
@@ -26,6 +27,7 @@ class Receiver:
         self.gate = Gate(self.settings.webhook_secret, self.settings.webhook_token)
         options = {flow.resource: flow.options for flow in flows if flow.inbound}
         self.resources = set(options)
+        self.hinted = {flow.resource: flow for flow in flows if flow.inbound and flow.options.is_rest}
         self.fields = {name: RecordFields(o) for name, o in options.items() if o.updated_field or o.deleted_when}
 
     def receive(self, request: Request) -> Receipt:
@@ -43,7 +45,12 @@ class Receiver:
         if path and path not in self.resources and "" not in self.resources:
             known = ", ".join(sorted(self.resources))
             return Receipt(status=404, body=f"No flow reads this resource. End the URL with one of: {known}.".encode())
+        if path in self.hinted or (self.hinted and self.hinted.keys() == self.resources):
+            only = next(iter(self.hinted)) if len(self.hinted) == 1 else ""
+            return hints.receipt(self.hinted.get(path or only), request)
         events = self._events(request)
+        if any(event.resource in self.hinted for event in events):
+            return Receipt([event for event in events if event.resource not in self.hinted], poll=True)
         if events and events[0].error and all(event.error for event in events):
             return Receipt(events, 400, events[0].error.encode())
         return Receipt(events)

@@ -2,15 +2,35 @@
 
 from __future__ import annotations
 
+from datetime import UTC, tzinfo
+from functools import lru_cache
+from typing import Any
+from zoneinfo import ZoneInfo
+
 from crdtsync.hub.connector import Event
 from crdtsync.hub.connectors import messages
-from crdtsync.hub.connectors.http.settings import HttpOptions
+from crdtsync.hub.connectors.http.options import HttpOptions
 from crdtsync.hub.kit import expressions
+
+_getter = lru_cache(maxsize=1024)(expressions.getter)
+
+
+def search(expression: str, document: Any) -> Any:
+    """What an expression finds in any JSON value, or None."""
+    if isinstance(document, dict):
+        found = _getter(expression)(document)
+    else:
+        found = _getter(f"document | {expression}")({"document": document})
+    return None if found is expressions.MISSING else found
+
+
+def zone_of(options: HttpOptions) -> tzinfo:
+    return ZoneInfo(options.time_zone) if options.time_zone else UTC
 
 
 class RecordFields:
     def __init__(self, options: HttpOptions) -> None:
-        self.name = options.updated_field
+        self.name, self.zone = options.updated_field, zone_of(options)
         self.updated = expressions.getter(self.name) if self.name else None
         self.deleted = expressions.predicate(options.deleted_when) if options.deleted_when else None
 
@@ -19,7 +39,7 @@ class RecordFields:
             return
         try:
             if self.updated and (value := self.updated(event.data)) not in (None, expressions.MISSING):
-                event.time, event.version = messages.seconds(value), None
+                event.time, event.version = messages.seconds(value, self.zone), None
             event.deleted = bool(self.deleted and self.deleted(event.data))
         except ValueError as error:
             event.error = f"Cannot evaluate updated_field or deleted_when: {error}."

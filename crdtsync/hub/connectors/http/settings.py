@@ -1,25 +1,20 @@
-"""The keys of an HTTP system and of its flows."""
+"""The keys of an HTTP system."""
 
 from __future__ import annotations
 
 import re
-from typing import Annotated, Literal
-from urllib.parse import parse_qsl, urlsplit, urlunsplit
+from typing import Annotated
+from urllib.parse import urlsplit, urlunsplit
 
 from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.connectors.http.auth.settings import AccessSettings
 from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.connectors.standard_webhooks import key_of
-from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.units import Seconds
-from crdtsync.hub.spec import Table
-
-# Query parameters about the size, order or shape of a page, without their punctuation.
-NOT_FILTERS = {"limit", "perpage", "pagesize", "size", "sort", "order", "orderby", "fields", "expand", "format"}
-FIRST_PAGES = {"page": ("0", "1"), "offset": ("0",)}
 
 
-class HttpSettings(Table, kw_only=True):
+class HttpSettings(AccessSettings, kw_only=True):
     webhook_secret: Annotated[
         str | list[str], about("Accept requests with a Standard Webhooks signature. A list allows rotation.")
     ] = ""
@@ -48,6 +43,7 @@ class HttpSettings(Table, kw_only=True):
                 raise ValueError(
                     f"The header {name!r} must be printable ASCII on one line. Check `headers` and `token`"
                 )
+        self.check_access(self.request_headers(), insecure=self.insecure)
 
     def request_headers(self) -> dict[str, str]:
         headers = {"user-agent": "crdtsync"}
@@ -60,67 +56,3 @@ class HttpSettings(Table, kw_only=True):
         base, (path, _, query) = urlsplit(self.url), path.partition("?")
         full = f"{base.path.rstrip('/')}/{path.lstrip('/')}" if path else base.path
         return urlunsplit((base.scheme, base.netloc, full, "&".join(filter(None, (base.query, query))), ""))
-
-
-class HttpOptions(Table, kw_only=True):
-    later_keys = ("complete",)
-
-    path: Annotated[str, about("Appended to `url`, and may have a query. It turns on polling for an inbound flow.")] = (
-        ""
-    )
-    format: Annotated[
-        Literal["json", "cloudevents", "cloudevents-binary", "debezium"],
-        about('Outbound: `"json"`, `"cloudevents"` (structured), `"cloudevents-binary"`, or `"debezium"` for changes.'),
-    ] = "json"
-    updated_field: Annotated[
-        str,
-        about(
-            "The record's time of change: ISO 8601, or seconds or milliseconds since 1970. It orders "
-            "webhooks and polls alike."
-        ),
-    ] = ""
-    deleted_when: Annotated[
-        str, about("A condition that marks a record as deleted, such as `\"status == 'archived'\"`.")
-    ] = ""
-    records: Annotated[str, about('Polling: the array of records in a response, such as `"data.items"`.')] = "@"
-    since_param: Annotated[
-        str, about("Polling: the query parameter that selects changed records. Without it, each poll reads everything.")
-    ] = ""
-    since_format: Annotated[
-        Literal["iso", "seconds", "milliseconds"],
-        about('The form of `since_param`: `"iso"`, `"seconds"` or `"milliseconds"`.'),
-    ] = "iso"
-    overlap: Annotated[Seconds, about("How far each poll reaches back, for late commits and clock differences.")] = (
-        Seconds(60)
-    )
-    paging: Annotated[
-        Literal["link", "cursor", "page", "offset"],
-        about('How to get the next page: `"link"`, `"cursor"`, `"page"` or `"offset"`.'),
-    ] = "link"
-    next: Annotated[
-        str, about('The field of a response with the next URL or cursor. `"link"` otherwise uses the `Link` header.')
-    ] = ""
-    page_param: Annotated[
-        str, about("The query parameter for the cursor, page number or offset.", default="as `paging`")
-    ] = ""
-    complete: Annotated[
-        bool | None,
-        about("Polling: whether `path` lists every record. See [Absent records](#absent-records).", default="unknown"),
-    ] = None
-
-    @property
-    def may_filter(self) -> bool:
-        """Whether the query of `path` has a parameter that may select records, or start after the first page."""
-        query = parse_qsl(self.path.partition("?")[2], keep_blank_values=True)
-        paging = {(self.page_param or self.paging, first) for first in FIRST_PAGES.get(self.paging, ())}
-        return any(re.sub(r"\W|_", "", name.lower()) not in NOT_FILTERS for name, _ in set(query) - paging)
-
-    def __post_init__(self) -> None:
-        for expression in filter(None, (self.updated_field, self.records, self.next)):
-            expressions.getter(expression)
-        if self.deleted_when:
-            expressions.predicate(self.deleted_when)
-        if self.since_param and not self.updated_field:
-            raise ValueError("`since_param` needs `updated_field`, the field that holds a record's time of change")
-        if self.paging == "cursor" and not self.next:
-            raise ValueError('paging = "cursor" needs `next`, the field of a response that holds the cursor')

@@ -1,0 +1,212 @@
+"""The keys of an HTTP system's flows."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Literal, NamedTuple
+from urllib.parse import parse_qsl, quote
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from crdtsync.hub.connectors.descriptions import about
+from crdtsync.hub.connectors.http.calls import Call, check_placeholders, parse_call
+from crdtsync.hub.kit import expressions
+from crdtsync.hub.kit.units import Seconds
+from crdtsync.hub.spec import Table
+
+# Query parameters, without their punctuation: about the size of a page, and about its order or shape.
+SIZES = {"limit", "perpage", "pagesize", "size"}
+NOT_FILTERS = SIZES | {"sort", "order", "orderby", "ordering", "fields", "expand", "format"}
+FIRST_PAGES = {"page": ("0", "1"), "offset": ("0",)}
+REST_KEYS = (
+    *("id_field", "accepts_ids", "unique", "idempotency_header", "record", "wrap", "partial", "decimals"),
+    *("read", "find", "create", "update", "delete", "webhook_id"),
+)
+
+
+def plain_name(name: str) -> str:
+    return re.sub(r"\W|_", "", name.lower())
+
+
+class Calls(NamedTuple):
+    """Of one resource.  None: the API has no such call."""
+
+    read: Call | None
+    find: Call | None
+    create: Call
+    update: Call
+    delete: Call
+
+
+class HttpOptions(Table, kw_only=True):
+    later_keys = ("complete", "list", "query", "has_more", "since_value", "time_zone", *REST_KEYS)
+
+    path: Annotated[str, about("Appended to `url`, and may have a query. It turns on polling for an inbound flow.")] = (
+        ""
+    )
+    format: Annotated[
+        Literal["json", "cloudevents", "cloudevents-binary", "debezium", "rest"],
+        about(
+            '`"rest"` for a [REST resource](#rest-resources). Otherwise, of what is sent: `"json"`, `"cloudevents"` '
+            '(structured), `"cloudevents-binary"`, or `"debezium"` for changes.'
+        ),
+    ] = "json"
+    updated_field: Annotated[
+        str,
+        about(
+            "The record's time of change: ISO 8601, or seconds or milliseconds since 1970. It orders "
+            "webhooks and polls alike."
+        ),
+    ] = ""
+    time_zone: Annotated[
+        str, about("Of an `updated_field` without a zone, and of a pattern in `since_format`.", default="UTC")
+    ] = ""
+    deleted_when: Annotated[
+        str, about("A condition that marks a record as deleted, such as `\"status == 'archived'\"`.")
+    ] = ""
+    list: Annotated[str, about("Polling: the [call](#calls) that lists the records.", default="`GET` on `path`")] = ""
+    query: Annotated[str, about('Polling and REST: parameters of every request, such as `"fields=id,name"`.')] = ""
+    records: Annotated[
+        str,
+        about(
+            'Polling: the array of records in a response, such as `"data.items"`.',
+            default="the response, or its `data`, `results`, `items`, `records`, `value` or resource's name",
+        ),
+    ] = "@"
+    since_param: Annotated[
+        str, about("Polling: the query parameter that selects changed records. Without it, each poll reads everything.")
+    ] = ""
+    since_format: Annotated[
+        str,
+        about(
+            'The form of that time: `"iso"`, `"seconds"`, `"milliseconds"`, or a pattern like `"%Y-%m-%d %H:%M:%S"`.'
+        ),
+    ] = "iso"
+    since_value: Annotated[
+        str, about("The parameter's value around that time, such as `'updated>=\"{since}\"'`.", default="the time")
+    ] = ""
+    overlap: Annotated[Seconds, about("How far each poll reaches back, for late commits and clock differences.")] = (
+        Seconds(60)
+    )
+    paging: Annotated[
+        Literal["link", "cursor", "page", "offset", "none"],
+        about('How to get the [next page](#paging): `"link"`, `"cursor"`, `"page"`, `"offset"` or `"none"`.'),
+    ] = "link"
+    next: Annotated[
+        str, about('The field of a response with the next URL or cursor. `"link"` otherwise uses the `Link` header.')
+    ] = ""
+    has_more: Annotated[
+        str, about("The field of a response that is false on the last page.", default="`has_more` or the like")
+    ] = ""
+    page_param: Annotated[
+        str, about("The query parameter for the cursor, page number or offset.", default="as `paging`")
+    ] = ""
+    complete: Annotated[
+        bool | None,
+        about("Polling: whether `path` lists every record. See [Absent records](#absent-records).", default="unknown"),
+    ] = None
+    id_field: Annotated[str, about("REST: the field with the API's own id of a record.")] = "id"
+    accepts_ids: Annotated[bool, about("REST: the API takes the hub's key as the id of a new record.")] = False
+    read: Annotated[
+        str | Literal[False], about("REST: the call that reads one record, or `false`.", default="`GET path/{id}`")
+    ] = ""
+    find: Annotated[
+        str | Literal[False],
+        about("REST: the call that looks a record up by its key, or `false`.", default="`GET path?FIELD={key}`"),
+    ] = ""
+    create: Annotated[str, about("REST: the call that creates a record.", default="`POST path`")] = ""
+    update: Annotated[str, about("REST: the call that changes a record.", default="`PATCH path/{id}`")] = ""
+    delete: Annotated[str, about("REST: the call that deletes a record.", default="`DELETE path/{id}`")] = ""
+    partial: Annotated[
+        bool | None,
+        about("REST: whether `update` takes only the changed fields.", default="true, except with `PUT`"),
+    ] = None
+    record: Annotated[
+        str,
+        about("REST: the record in a response about one.", default="the response, or its only object with an id"),
+    ] = ""
+    wrap: Annotated[str, about('REST: the field of a request in which the record goes, such as `"customer"`.')] = ""
+    decimals: Annotated[Literal["text", "number"], about('REST: sends decimals as `"text"` or `"number"`.')] = "text"
+    unique: Annotated[
+        str, about("REST: with [generated ids](#ids), a field by which the hub can look up what it has created.")
+    ] = ""
+    idempotency_header: Annotated[
+        str, about('REST: the header by which the API recognises a repeated creation, such as `"Idempotency-Key"`.')
+    ] = ""
+    webhook_id: Annotated[
+        str, about("REST: the id, or list of ids, in a [webhook](#webhooks-as-hints).", default="`data.id` or `id`")
+    ] = ""
+
+    @property
+    def is_rest(self) -> bool:
+        return self.format == "rest"
+
+    @property
+    def list_call(self) -> Call:
+        return parse_call("list", self.list, Call("GET", self.path))
+
+    def calls(self, unique: str) -> Calls:
+        """`unique` is the field that `find` looks in.  Raises ValueError."""
+        path = self.path.partition("?")[0]
+        stem, ending = (path[:-5], ".json") if path.endswith(".json") else (path.rstrip("/"), "/" * path.endswith("/"))
+        one, by_key = f"{stem}/{{id}}{ending}", Call("GET", f"{path}?{quote(unique)}={{key}}")
+        return Calls(
+            None if self.read is False else parse_call("read", self.read, Call("GET", one), "id"),
+            None if self.find is False else parse_call("find", self.find, by_key, "key"),
+            parse_call("create", self.create, Call("POST", path), *["id"] * ("{id" in self.create)),
+            parse_call("update", self.update, Call("PATCH", one), "id"),
+            parse_call("delete", self.delete, Call("DELETE", one), "id"),
+        )
+
+    @property
+    def may_filter(self) -> bool:
+        """Whether the listing has a parameter that may select records, or start after the first page."""
+        call = self.list_call
+        query = parse_qsl(call.path.partition("?")[2], keep_blank_values=True)
+        query += [(name, str(value)) for name, value in (call.content() or {}).items()]
+        paging = {(self.page_param or self.paging, first) for first in FIRST_PAGES.get(self.paging, ())}
+        return any(plain_name(name) not in NOT_FILTERS for name, _ in set(query) - paging)
+
+    def __post_init__(self) -> None:
+        paths = (self.updated_field, self.records, self.next, self.has_more, self.record, self.webhook_id)
+        for expression in filter(None, paths):
+            expressions.getter(expression)
+        if self.deleted_when:
+            expressions.predicate(self.deleted_when)
+        if self.paging == "cursor" and not self.next:
+            raise ValueError('paging = "cursor" needs `next`, the field of a response that holds the cursor')
+        parse_call("list", self.list, Call("GET", self.path))
+        check_placeholders("query", self.query)
+        self._check_times()
+        self._check_rest()
+
+    def _check_times(self) -> None:
+        if self.since_param and not self.updated_field:
+            raise ValueError("`since_param` needs `updated_field`, the field that holds a record's time of change")
+        if self.since_format not in ("iso", "seconds", "milliseconds") and "%" not in self.since_format:
+            raise ValueError('`since_format` must be "iso", "seconds", "milliseconds" or a pattern like "%Y-%m-%d"')
+        if self.since_value and not self.since_param:
+            raise ValueError("`since_value` needs `since_param`, the name of the query parameter")
+        if self.since_value:
+            check_placeholders("since_value", self.since_value, "since")
+        try:
+            ZoneInfo(self.time_zone) if self.time_zone else None
+        except (ZoneInfoNotFoundError, ValueError, OSError):
+            raise ValueError('`time_zone` must be a name such as "Europe/Berlin"') from None
+
+    def _check_rest(self) -> None:
+        if not self.is_rest:
+            defaults = dict(zip(self.__struct_fields__, self.__struct_defaults__, strict=True))
+            if given := [key for key in REST_KEYS if getattr(self, key) != defaults[key]]:
+                raise ValueError(f'`{given[0]}` needs format = "rest"')
+            return
+        if not self.path:
+            raise ValueError('format = "rest" needs `path`, such as "customers"')
+        for key in ("id_field", "unique", "wrap"):
+            if (text := getattr(self, key)) and expressions.plain_path(text) is None:
+                raise ValueError(f"`{key}` must name a field")
+        if not re.fullmatch(r"[\w-]*", self.idempotency_header, re.ASCII):
+            raise ValueError('`idempotency_header` must be the name of a header, such as "Idempotency-Key"')
+        if "{id" in self.create and not self.accepts_ids:
+            raise ValueError("`create` has an {id}, so the hub chooses it. Add accepts_ids = true")
+        check_placeholders("path", self.path)
+        self.calls("key")
