@@ -36,8 +36,9 @@ def held_systems(file: HubConfig, name: str) -> list[str]:
 
 
 def fingerprint(entity: Entity) -> str:
-    """It changes with the query or its key."""
-    return state.digest(entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key)
+    """It changes with the query, its key, or the consent that its records need."""
+    rules = [entity.restriction.digest] if entity.restriction else []
+    return state.digest(entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key, *rules)
 
 
 def verified_as(entity: Entity) -> str:

@@ -99,7 +99,7 @@ class Layouts(dict[str, Layout]):
 
     def _fits_settled_form(self, entity: str, links: dict[str, LinkInfo]) -> bool:
         """Whether all its systems have exact logs, and each of its values is that of one edit."""
-        if entity in self._expanded:
+        if entity in self._expanded or any(route.plain_rules for route in self._routes[entity]):
             return False
         if any(route.rules.history for route in self._routes[entity] if route.link_prefix in links):
             return False

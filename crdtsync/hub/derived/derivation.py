@@ -13,6 +13,7 @@ from crdtsync.hub.derived.partitioned import PartitionedSources
 from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, Records, Source
 from crdtsync.hub.gate.policy import CHANGED_QUERY
 from crdtsync.hub.partitions.exchange import Exchange
+from crdtsync.hub.privacy.derived import source_for
 from crdtsync.query.views.view import Step, View
 
 log = logging.getLogger("crdtsync.hub")
@@ -32,7 +33,7 @@ class Derivation:
         definition = definition_of(pipeline.config.entities[entity])
         self.pipeline, self.entity, self._is_stopping = pipeline, entity, is_stopping
         whole = {table: names for table, names in definition.columns.items() if table in pipeline.config.entities}
-        self.sources = [Source(pipeline.state, table, names) for table, names in whole.items()]
+        self.sources = [source_for(pipeline.config, pipeline.state, entity, *each) for each in whole.items()]
         self.partitioned: PartitionedSources | None = None
         if exchange is not None and len(whole) < len(definition.columns):
             file = pipeline.config.file

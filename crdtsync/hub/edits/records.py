@@ -15,11 +15,12 @@ from crdtsync.hub.edits.keys import KeyReader
 from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.restores import Restores
 from crdtsync.hub.edits.settled import SettledEdits
-from crdtsync.hub.links.edit import COPIED, EXISTS, NEVER, TICK, UNKNOWN, Snapshot
+from crdtsync.hub.links.edit import COPIED, EXISTS, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.sameness import same
 from crdtsync.hub.mapping.validation import Validator
+from crdtsync.hub.privacy.screen import Screen
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
@@ -48,6 +49,7 @@ class RecordReader:
         self._written_amounts = self._written_counts + _written_fields(route, routes, "sum")
         self._has_coarse_rival = any(each.flow.inbound and each.rules.history for each in routes)  # such as a shop
         self._other_links = sorted({each.link_prefix for each in routes if each.flow.inbound} - {route.link_prefix})
+        self._writer = next((r for r in routes if r.flow.outbound and r.link_prefix == route.link_prefix), None)
         self._merges_each_event = any(each.flow.deliver == "changes" for each in routes)
 
     def take(self, work: Work, reading: Reading) -> Finding:
@@ -228,9 +230,8 @@ class RecordReader:
             time = COPIED  # it looks like a trigger's edit, so it counts, but as early as it can have been
         if gap and time == gap.state_time and self._has_coarse_rival and not link.known:
             time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
-        edited = link.observe(
-            route.rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline
-        )
+        rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
+        edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
         if gap and forgotten:
             others = [work.link(record, prefix) for prefix in self._other_links]
             edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, others, record, forgotten, gap)})
@@ -261,6 +262,16 @@ class RecordReader:
         elif not self._fields.ledgers <= record.merged.values.keys():
             record.touch(())  # the snapshot may have a ledger's opening level
         return bool(edited)
+
+    def _rules_for(self, work: Work, record: Record, link: Link, arrival: Arrival) -> Rules:
+        """In a restricted system, a deletion or a blank is an edit only if it is certainly no removal of the hub's."""
+        route, merged = self._route, record.merged
+        is_foreign = route.exact and arrival.origin.kind == "stream" and not arrival.event.own
+        if not is_foreign or route.plain_rules is None or link.was_deleted_by_hub:
+            return route.rules
+        screen = Screen.of(work.state, self._writer)
+        is_withheld = screen is not None and merged.exists and screen.verdict(record.key, merged.values).level
+        return route.rules if is_withheld else route.plain_rules
 
     def _link(self, work: Work, record: Record, snapshot: Snapshot, *, own: bool) -> Link:
         """A record that is deleted and inserted again within a page, as by a reload, is only updated."""

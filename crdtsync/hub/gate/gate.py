@@ -28,6 +28,7 @@ from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.links.edit import INITIAL
 from crdtsync.hub.logs import cursors, dead_letters, undo_log
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same
+from crdtsync.hub.privacy.screen import Screen
 from crdtsync.hub.records.generated_keys import reads_all_rows
 from crdtsync.hub.records.stored import read_merged
 from crdtsync.hub.store import state
@@ -37,6 +38,10 @@ Send = Callable[[list[Item]], list[Result]]
 WITHHELD = Result("rejected", "The write waits for a decision, or a person has decided against it.")  # no dead letter
 CLOCK_SLACK = 5.0  # s by which a version can be ahead of its commit
 LEFT_OUT = "The table has another row with this key, which the flow leaves out. Give one of the two another key."
+SPREADS = (
+    "The record has no consent, but a foreign key would delete or change rows of {tables} with it, which the hub "
+    "reads. It waits until they are gone. List that foreign key in `foreign_keys` of their entity."
+)
 UNSEEN = WholeRow({}, None)
 
 
@@ -57,7 +62,11 @@ class _Decisions:
 class Gate:
     """Of one flow.  Only the task that writes it uses it."""
 
-    def __init__(self, pipeline: Pipeline, witnesses: Witnesses, route: Route) -> None:
+    def __init__(
+        self, pipeline: Pipeline, witnesses: Witnesses, route: Route, is_copied: Callable[[], bool] = lambda: True
+    ) -> None:
+        """`is_copied`: whether the flow, as it is now, has delivered all records."""
+        self._screen, self._is_copied = Screen.of(pipeline.state, route), is_copied
         self._pipeline, self._store, self._route, self._flow = pipeline, pipeline.state, route, route.flow
         self._claims, self._keeper = Claims(pipeline.state, route.flow), Keeper(pipeline, route)
         self._witnesses, self._started = witnesses, pipeline.clock.time()
@@ -129,6 +138,8 @@ class Gate:
     def _cause(self, item: Item, usual: Cause) -> Cause:
         """`usual` is that of a one-way flow's writes in general: not `event` while it delivers all records again."""
         write = item.write
+        if self._lacks_consent(write):
+            return "event" if self._is_copied() else "changed file"
         if write.correlation.startswith(undo_log.ID_PREFIX):
             return "undo"
         if self._route.two_way:
@@ -138,6 +149,9 @@ class Gate:
         if write.correlation == CHANGED_QUERY or (usual == "changed file" and self._exists(write.key)):
             return "changed file"
         return "repair" if write.forced and not self._is_outstanding(write) else "event"
+
+    def _lacks_consent(self, write: Write) -> bool:
+        return write.deleted and self._screen is not None and self._screen.present_verdict(write.key).hides
 
     def _exists(self, key: str) -> bool:
         (row,) = self._store.rows.packed(state.merged_prefix(self._flow.entity), [key])
@@ -178,7 +192,10 @@ class Gate:
             claim = None
         if row is None or is_harmless or (write.erase and claim is None):
             return
-        if claim is None:
+        may_go = cause == "event" if claim is None else claim.status == "allowed"
+        if may_go and row.cascade and self._lacks_consent(write) and (tables := self._read_tables(row)):
+            decisions.results[write.key] = Result("rejected", SPREADS.format(tables=", ".join(tables)), curable=True)
+        elif claim is None:
             self._decide_own(connector, write, cause, row, decisions)
         elif claim.status == "allowed":
             decisions.doomed[claim.cause] += [] if write.erase else [(write, row)]
@@ -186,6 +203,12 @@ class Gate:
             decisions.results[write.key] = WITHHELD
         else:
             self._decide_foreign(write, cause, row, claim, difference, decisions)
+
+    def _read_tables(self, row: WholeRow) -> list[str]:
+        """Those that a row's cascade reaches, and from which the hub would carry that to other systems."""
+        flows = self._pipeline.config.whole.flows_of(self._flow.system)
+        read = {_bare_name(flow.resource) for flow in flows if flow.inbound}
+        return sorted(table for table in row.cascade if _bare_name(table) in read)
 
     def _ends_claim(self, write: Write, cause: Cause, claim: Claim) -> bool:
         """Whether the hub no longer wants to delete a row of its own, or now wants that because its source has."""
@@ -310,6 +333,10 @@ class Gate:
         changes = (entry.change for entry in entries)
         last = next((each for each in changes if (each.key, each.version) == (write.key, write.version)), None)
         return last is not None and last.kind == "create"
+
+
+def _bare_name(table: str) -> str:
+    return table.rpartition(".")[2].strip('"`').casefold()
 
 
 def _look_up(connector: Connector, route: Route, writes: Sequence[Write]) -> list[WholeRow | None]:

@@ -24,6 +24,7 @@ from crdtsync.hub.logs.undo_log import FieldStep, Step
 from crdtsync.hub.merge import flow_conflicts
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.outbound.delivery import Delivery
+from crdtsync.hub.privacy.screen import Screen
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import codec, state
 
@@ -50,6 +51,7 @@ class Review:
         self._pipeline, self._store, self._delivery = pipeline, pipeline.state, delivery
         self._route, self._flow = delivery.route, delivery.route.flow
         self._claims = Claims(pipeline.state, self._flow)
+        self._screen = Screen.of(pipeline.state, self._route)
         self._reviewed = 0.0  # the `withheld_at` of the last review
         self._waiting_since = self._again_at = 0.0
         self._asked: set[str] = set()  # the conflicts that were open then
@@ -134,9 +136,12 @@ class Review:
         if not self._route.two_way:
             return held
         records = (each for keys in chunks(held) for each in Work(self._store).records(self._flow.entity, keys))
-        back = {record.key for record in records if record.merged.exists}
+        back = {record.key for record in records if record.merged.exists and not self._lacks_consent(record.key)}
         self._claims.drop(back)
         return {key: claim for key, claim in held.items() if key not in back}
+
+    def _lacks_consent(self, key: str) -> bool:
+        return self._screen is not None and self._screen.present_verdict(key).hides
 
     def _removals(self, connector: Connector, cause: Cause, held: Held) -> tuple[Harm, list[Effect]]:
         deletions, reached = self._effect("delete"), list[Effect]()
@@ -208,10 +213,9 @@ class Review:
                 self._update({key: held[key] for key in keys}, lambda claim: replace(claim, status="allowed"))
 
     def _spare(self, held: Held) -> None:
-        if not self._route.two_way:
-            self._update(held, lambda claim: Claim("spared", claim.is_own, claim.cause))
-            return
-        for keys in chunks(held, 100):
+        existing = {key: claim for key, claim in held.items() if not self._route.two_way or self._lacks_consent(key)}
+        self._update(existing, lambda claim: Claim("spared", claim.is_own, claim.cause))
+        for keys in chunks((key for key in held if key not in existing), 100):
             self._restore_records(keys)
             self._claims.drop(keys)
 

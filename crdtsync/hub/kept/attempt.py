@@ -33,6 +33,7 @@ from crdtsync.hub.kept.records import has_values, wanted_data, writers_by_table
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.logs import dead_letters, queues
 from crdtsync.hub.logs.undo_log import Skipped
+from crdtsync.hub.privacy.screen import Screen
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import Flow
@@ -81,6 +82,9 @@ class Attempt:
         for row, record, found in self._with_present(self._flow, rows):
             if record.erased or (self._job.page.follows and wanted_data(route, record) is None):
                 continue
+            if reason := self._why_withheld(route, row.key):
+                self._skip(row.key, reason)
+                continue
             step = _Step(row.key, row.content, route=route, key=row.key)
             if (self._undelete if row.key in deleted else self._unwrite)(step, row, record, found):
                 coming.add(row.key)
@@ -90,6 +94,12 @@ class Attempt:
                 self._add_cascade(self._routes.get(table), some)
         self._flush()
         self.returned = coming - self._refused
+
+    def _why_withheld(self, route: Route | None, key: str) -> str:
+        """A kept row has the personal fields too."""
+        screen = Screen.of(self._store, route)
+        reason = "" if screen is None else screen.present_verdict(key).reason
+        return reason and f"it is withheld from {self._page.system}. {reason.rstrip('.')}"
 
     def _with_present(self, flow: Flow, rows: Sequence[Row]) -> Iterable[tuple[Row, Published, WholeRow | None]]:
         records = load_published(self._store, flow.entity, [row.key for row in rows])
@@ -103,7 +113,7 @@ class Attempt:
             return
         rows = [Row(each.key, route.mapper.key_data(each.key), each.data, each.content) for each in cascade]
         for each, (row, record, found) in zip(cascade, self._with_present(route.flow, rows), strict=True):
-            if not record.erased:
+            if not (record.erased or self._why_withheld(route, row.key)):
                 self._undelete(_Step(each.owner, row.content, 1, True, route, row.key), row, record, found)
 
     # -- decisions, which return whether the row comes back

@@ -21,6 +21,7 @@ from crdtsync.hub.kept import erasure, jobs, pages
 from crdtsync.hub.kept.pages import Cascaded, Entry, Name, Page, Parts, Row
 from crdtsync.hub.kept.records import has_values, writers_by_table
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
+from crdtsync.hub.privacy.screen import Screen
 from crdtsync.hub.store import codec, state
 
 log = logging.getLogger("crdtsync.hub")
@@ -155,6 +156,8 @@ class Keeper:
         reports what is refused.
         """
         by_key = {write.key: write for write in writes if write.previous is None}
+        if screen := Screen.of(self._store, self._route):  # a kept row has the personal fields too
+            by_key = {key: write for key, write in by_key.items() if not screen.present_verdict(key).level}
         if not connector.can("put_back") or not (rows := list(self._awaited(by_key))):
             return
         with suppress(NotImplementedError):

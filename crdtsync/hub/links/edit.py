@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec import Struct
 
+from crdtsync.hub.store.pii import is_sealed
+
 if TYPE_CHECKING:
     Time = float  # seconds since 1970, or one of `Undated`
 else:
@@ -37,6 +39,7 @@ ACCUMULATING: Final = ("sum", "union")  # policies for which every change counts
 # In place of a policy.
 IGNORED: Final = "ignored"  # the system's changes of this field are not edits
 NO_DELETES: Final = "no deletes"  # for EXISTS: the system's deletions are not edits
+NO_BLANKS: Final = "no blanks"  # for a personal field: a null or its placeholder is no edit
 
 
 class Rules(NamedTuple):
@@ -76,6 +79,8 @@ def first_time(value: Any, time: Time, *, baseline: bool) -> Time:
 
 def counts(policy: str | None, value: Any) -> bool:
     """Whether a system's change of a field to this value is an edit."""
+    if policy == NO_BLANKS:
+        return is_sealed(value)
     return policy != IGNORED and (policy != NO_DELETES or value)
 
 

@@ -97,6 +97,12 @@ class Link(Struct, array_like=True):
         created_again = written is not None and written.value and written.time >= time_of(self.edits.get(EXISTS))
         return self.known.get(EXISTS) is False and not created_again
 
+    @property
+    def was_deleted_by_hub(self) -> bool:
+        """Whether the hub has set out to delete the record there, and not to create it since."""
+        written = self.written.get(EXISTS)
+        return written is not None and written.value is False
+
     def has(self, name: str, value: Any) -> bool:
         """Whether the system has this value, or its own form of it."""
         present = self.pending.get(name, self.known.get(name, UNKNOWN))

@@ -91,6 +91,12 @@ class Fields:
         self._large.store(key, text, sealed, is_held=True)
         return text
 
+    def is_placeholder_with_key(self, name: str, stored: Any) -> bool:
+        """Under any other key it is an ordinary value, which `seal` encrypts."""
+        start, mark, _ = (placeholder := self.entity.fields[name].placeholder or "").partition("{key}")
+        is_text = bool(mark) and isinstance(stored, str)
+        return is_text and stored.startswith(start) and stored.endswith(placeholder.rpartition(mark)[2])
+
     def comparable(self, key: str, values: dict[str, Any], *held: Mapping[str, Any]) -> dict[str, Any]:
         """What `seal` would return, without writing anything."""
         sealed, references = self._sealed(key, values, held)
@@ -104,7 +110,8 @@ class Fields:
         if self.personal and self.cipher is not None:
             clear, sealed = dict(values), dict(values)
             for name in self.personal:
-                if values.get(name) is not None:
+                # A placeholder stays in clear text, by which a link tells it from a value; see `links.edit.counts`.
+                if values.get(name) not in (None, self.entity.fields[name].placeholder_for(key)):
                     clear[name] = self._clear(values[name])
                     sealed[name] = self.cipher.seal(clear[name], f"{self.entity.name}:{key}/{name}")
         if self._large is None or not may_need_references(clear, held):

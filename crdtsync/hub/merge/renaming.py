@@ -193,7 +193,8 @@ class Renamer:
             return {name: self._reseal(each, key, name if name in personal else field) for name, each in item.items()}
         if isinstance(item, list):
             return [self._reseal(each, key, field) for each in item]
-        return self._fields.resealed(key, field, item) if field and is_sealed(item) else item
+        is_bound = field and (is_sealed(item) or self._fields.is_placeholder_with_key(field, item))
+        return self._fields.resealed(key, field, item) if is_bound else item
 
 
 def _with_edits(link: Link, edits: dict[str, Edit]) -> Link:

@@ -12,7 +12,9 @@ from crdtsync.hub.kit.batching import grouped
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.operations.errors import NotFound, Rejected
-from crdtsync.hub.spec import Entity, Field, Flow
+from crdtsync.hub.privacy.lineage import Lineage
+from crdtsync.hub.privacy.screen import Screen
+from crdtsync.hub.spec import Entity, Field, Flow, Restriction
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
@@ -70,6 +72,13 @@ class Description(msgspec.Struct, dict=True):
     @cached_property
     def _flows_by_entity(self) -> dict[str, list[FlowInfo]]:
         return grouped(self.flows, attrgetter("entity"))
+
+    @cached_property
+    def _lineage(self) -> Lineage:
+        return Lineage(self.entities, self.flows)
+
+    def screen(self, store: State, entity: str, restriction: Restriction | None) -> Screen | None:
+        return None if restriction is None else Screen(store, self._lineage, entity, restriction)
 
     def flows_about(self, entity: str) -> list[FlowInfo]:
         return self._flows_by_entity.get(entity, [])

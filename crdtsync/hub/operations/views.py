@@ -19,6 +19,7 @@ from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.partitions import in_partition
 from crdtsync.hub.operations.reading import Row, chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.operations.status import outbound_lags
+from crdtsync.hub.privacy.screen import Screen, Withheld
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
@@ -70,18 +71,20 @@ def sync_state(store: State, *, entity: str = "", key: str = "", system: str = "
     hub = describe(store)
     names = [hub.entity(entity).name] if entity else list(hub.entities)
     lags = outbound_lags(store, [flow for name in names for flow in hub.writers(name) if not flow.two_way])
+    current = {name for name, lag in lags.items() if not lag.changes}
     failed = {name.removeprefix(state.DEAD_LETTERS) for name in store.bucket.keys(state.DEAD_LETTERS + "d")}
     for name in names:
         flows = [*hub.writers(name), *(flow for flow in hub.readers(name) if not flow.two_way)]
         flows = [flow for flow in flows if system in ("", flow.system)]
         mappers = {flow.name: hub.mapper(flow) for flow in flows}
+        screens = {flow.name: hub.screen(store, name, flow.restriction) for flow in flows}
         for keys in chunks(filter(is_key, [key]) if key else record_keys(store, name)):
             work = Work(store)
             records = work.records(name, keys)
             columns = [
-                _link_states(work, flow, mappers[flow.name], records)
+                _link_states(work, flow, mappers[flow.name], screens[flow.name], records)
                 if flow.inbound or flow.two_way
-                else _target_states(store, flow, records, behind=flow.name not in lags or lags[flow.name].changes > 0)
+                else _target_states(store, flow, screens[flow.name], records, behind=flow.name not in current)
                 for flow in flows
             ]
             for each, record, *cells in zip(keys, records, *columns, strict=True):
@@ -92,17 +95,23 @@ def sync_state(store: State, *, entity: str = "", key: str = "", system: str = "
                         yield {"entity": name, "key": each, "system": flow.system, "flow": flow.name, **cell}
 
 
-def _link_states(work: Work, flow: FlowInfo, mapper: Mapper, records: list[Record]) -> Iterator[Row | None]:
+def _link_states(
+    work: Work, flow: FlowInfo, mapper: Mapper, screen: Screen | None, records: list[Record]
+) -> Iterator[Row | None]:
     for record in records:
         link = work.link(record, flow.links)
         if link == Link() and not (flow.outbound and flow.creates and record.merged.exists):
             yield None
         else:
-            status = _link_status(flow, mapper, link, record.merged)
+            status = _link_status(
+                flow, mapper, link, screen.view(record.key, record.merged) if screen else record.merged
+            )
             yield {"version": shown(link.version), "last_sync": instant(link.synced), "status": status}
 
 
 def _link_status(flow: FlowInfo, mapper: Mapper, link: Link, merged: Merged) -> str:
+    if isinstance(merged, Withheld):
+        return "pending" if link.exists else "withheld"
     if not link.exists:
         created = flow.outbound and merged.exists and flow.creates and (flow.deletes or not link.known)
         return "pending" if created else "deleted"
@@ -116,15 +125,19 @@ def _link_status(flow: FlowInfo, mapper: Mapper, link: Link, merged: Merged) -> 
     return "pending" if names & sent or link.intent else "differs" if names else "synced"
 
 
-def _target_states(store: State, flow: FlowInfo, records: list[Record], *, behind: bool) -> Iterator[Row | None]:
+def _target_states(
+    store: State, flow: FlowInfo, screen: Screen | None, records: list[Record], *, behind: bool
+) -> Iterator[Row | None]:
     """A one-way flow keeps a cursor and no state for each record, so its backlog applies to all of them."""
     sent: list[Any] = [True] * len(records)
-    if flow.where or flow.transform:
+    if flow.where or flow.transform or (screen and flow.deliver == "state"):
         sent = store.rows.packed(state.SENT, [state.digest(flow.name, record.key) for record in records])
     for record, was_sent in zip(records, sent, strict=True):
         merged = record.merged
         gone = "deleted" if flow.deletes or merged.erased else "differs"
         status = "behind" if behind else gone if not merged.exists else "synced" if was_sent else "filtered"
+        if screen and not behind and isinstance(screen.view(record.key, merged), Withheld):
+            status = "pending" if was_sent and flow.deliver == "state" else "withheld"
         yield {"version": merged.version, "last_sync": None, "status": status}
 
 

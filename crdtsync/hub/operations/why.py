@@ -69,7 +69,27 @@ def why(store: State, name: str) -> Row:
         "entity": entity, "key": key, "state": "erased" if merged.erased else "exists" if merged.exists else "deleted",
         "source": source, "time": instant(time), "changed": instant(merged.time), "correlation": merged.correlation,
         "version": merged.version, "fields": fields, "systems": list(views.sync_state(store, entity=entity, key=key)),
+        "withheld": list(_withheld(store, hub, record, derivation.get("derived_from", []))),
     }  # fmt: skip
+
+
+def _withheld(store: State, hub: Description, record: Record, sources: list[Row]) -> Iterator[Row]:
+    """Each has a `reason`, and the `fields` that a flow leaves blank, or none for the whole record.
+
+    Of a derived record, it has one for each `source` that the query does not get.
+    """
+    entity = hub.entities[record.entity]
+    personal = [name for name, field in entity.fields.items() if field.pii]
+    for flow in hub.writers(record.entity):
+        row = {"system": flow.system, "flow": flow.name, "fields": [], "source": ""}
+        screen = hub.screen(store, record.entity, flow.restriction)
+        if screen is not None and (verdict := screen.present_verdict(record.key)).level:
+            fields = [] if verdict.hides else list(filter(hub.mapper(flow).sends, personal))
+            yield row | {"fields": fields, "reason": verdict.reason}
+        for source in sources:
+            if (screen := hub.screen(store, source["entity"], entity.restriction)) is not None:
+                verdicts = {f"{source['entity']}:{key}": screen.present_verdict(key) for key in source["keys"]}
+                yield from (row | {"source": name, "reason": v.reason} for name, v in verdicts.items() if v.level)
 
 
 def locate(work: Work, hub: Description, name: str) -> Record:

@@ -36,6 +36,9 @@ from crdtsync.hub.outbound.ordered.transaction import Compounds
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.layout import joint_flows
+from crdtsync.hub.privacy.changes import ScreenedChanges
+from crdtsync.hub.privacy.dependents import Dependents
+from crdtsync.hub.privacy.dues import ScreenedRecords
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.tasks.steps import Signal, Steps, Wait
 from crdtsync.hub.tasks.worker import WAKE, Worker, WorkerContext
@@ -93,12 +96,17 @@ class OutboundFlows:
         planner: Planner
         dues: DueSource
         holds: list[Callable[[], object]]
+        dependents, has_run = Dependents.of(pipeline.state, route), flow.name in self._have_run
         if flow.deliver == "changes":
-            planner = dues = DueChanges(route, worker, pipeline.change_log, pipeline.lock)
+            arguments = route, worker, pipeline.change_log, pipeline.lock
+            planner = dues = ScreenedChanges(*arguments, dependents) if dependents else DueChanges(*arguments)
             holds = [lambda: pipeline.layouts.standing.format < 2]  # until then the log has no values
         else:
             planner = TwoWay(pipeline, route, source.slow_reads) if route.two_way else OneWay(pipeline, route)
-            dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=flow.name in self._have_run)
+            if dependents is not None and dependents.followed:
+                dues = ScreenedRecords(pipeline, route, dependents, takes_windows=is_ordered, has_run=has_run)
+            else:
+                dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=has_run)
             holds = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
             holds += [lambda: not source.may_write(flow)] if route.two_way else []
         chores: list[Callable[[], Steps[bool]]] = [planner.tidy_up] if isinstance(planner, TwoWay) else []

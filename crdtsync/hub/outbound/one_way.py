@@ -8,6 +8,7 @@ from functools import partial
 
 from xxhash import xxh3_64_hexdigest
 
+from crdtsync.hub.config.checks import connector_can
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Result, Write
 from crdtsync.hub.connectors import connector_class
@@ -17,6 +18,7 @@ from crdtsync.hub.kit.spelling import EMPTY_KEY, plain_form
 from crdtsync.hub.logs import cursors
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import compiled_builder, item_for
+from crdtsync.hub.privacy.dependents import Dependents
 from crdtsync.hub.records.merged import FORMER_MARK, VERSION_STEP, Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import MARK
@@ -44,11 +46,13 @@ class OneWay:
         self.failures = Failures(pipeline.config, pipeline.state, route)
         self._selects = bool(flow.map or flow.read_only or (route.mapper.fields.personal and not flow.pii))
         # A flow that sends only part of the records remembers what it sent, to skip changes of the rest.
-        self._remembers = self._selects or bool(flow.where or flow.transform)
+        self._remembers = self._selects or bool(flow.where or flow.transform or flow.restriction)
         self._key_columns = {path for path in flow.key_paths if path not in flow.map}
         if not self._remembers and not flow.dry_run:
             rows.put(state.UNNOTED + flow.name, True)
         self._unnoted = rows.get(state.UNNOTED + flow.name)  # the target may have records that are not remembered
+        self._dependents = Dependents.of(pipeline.state, route)
+        self._is_compared = bool(flow.restriction) and connector_can(pipeline.config, flow.system, "scan")
         self._id = state.digest(flow.name)[:8]
         self._packs = connector_class(pipeline.config.systems[flow.system].type).takes_packed_writes(flow)
 
@@ -91,7 +95,10 @@ class OneWay:
             return None
         if record.exists and row and FORMER_MARK in row:
             record.values |= dict.fromkeys(self._leftovers(read_merged(row)))
-        item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
+        if self._dependents is not None:
+            item = self._screened_item(self._dependents, key, record, force)
+        else:
+            item = self._item_if_changed(key, record, force) if self._remembers else self._item(key, record)
         if item is not None:
             item.write.version += extra
             item.write.forced = force
@@ -132,6 +139,14 @@ class OneWay:
         item.write.is_first = not sent or sent == FIRST_IN_DOUBT
         item.digest = state.digest(self._route.fingerprint, sorted(item.write.data.items()))
         return item if force or item.error or item.digest != sent else None
+
+    def _screened_item(self, dependents: Dependents, key: str, record: Published, force: bool) -> Item | None:
+        """A system that has never had a record does not learn its key from a deletion, unless it may have a stray."""
+        seen = dependents.screen.view(key, record, dependents.planned_verdict(key, record, may_be_old=True))
+        if seen.exists or seen.erased:
+            return self._item_if_changed(key, seen, force)
+        is_wanted = (record.exists or self._flow.deletes) and (self.may_have(key) or (force and self._is_compared))
+        return item_for(self._mapper, key, seen, None, {}) if is_wanted else None
 
     def _sent_key(self, key: str) -> str:
         return state.SENT + state.digest(self._flow.name, key)

@@ -21,6 +21,8 @@ from crdtsync.hub.outbound.items import item_for_intent
 from crdtsync.hub.outbound.settled import SettledWrites, own_intent
 from crdtsync.hub.outbound.stamps import take_stamps
 from crdtsync.hub.outbound.stored_forms import StoredForms
+from crdtsync.hub.privacy.dependents import Dependents
+from crdtsync.hub.privacy.screen import Level, Withheld
 from crdtsync.hub.records.generated_keys import guards_creations
 from crdtsync.hub.records.merged import Merged, is_parking_key
 from crdtsync.hub.records.places import Places
@@ -37,6 +39,7 @@ class TwoWay:
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
         self._forms, self._batches = StoredForms(pipeline.config, route), CreationBatches(pipeline, route)
+        self._dependents = Dependents.of(pipeline.state, route)
         self.levels = route.extension.level_planner(route)
         self.failures = Failures(pipeline.config, pipeline.state, route)
 
@@ -63,18 +66,29 @@ class TwoWay:
                 record = records.record(key)
                 link = work.link(record, self._route.link_prefix)
                 levels = self.levels.plan(work, record, link)
-                if intent := self._consider(plan, record, link, levels, force, earlier):
-                    wanted.append((record, link, intent))
-                elif link.refused and _is_refusal_moot(record.merged, link):
+                if (seen := self._seen(record, link)) is None:
+                    continue
+                if intent := self._consider(plan, record, seen, link, levels, force, earlier):
+                    wanted.append((record, seen, link, intent))
+                elif link.refused and _is_refusal_moot(seen, link):
                     self._forget_refusal(work, record, link)
-            for record, link, intent in () if plan.refs or plan.catch_up else wanted:
-                if item := self._item(record, link, intent):
+            for record, seen, link, intent in () if plan.refs or plan.catch_up else wanted:
+                if item := self._item(record, seen, link, intent):
                     plan.items.append(item)
             self._prepare_creations(work, [item.write for item in plan.items if _creates(item)])
             self._spell(work, plan.items)
             self._batches.note_sent(work, creations)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
         return plan
+
+    def _seen(self, record: Record, link: Link) -> Merged | None:
+        """What the flow may see of a record.  None while its person is unread: the row may have been entered there."""
+        if self._dependents is None:
+            return record.merged
+        verdict = self._dependents.planned_verdict(record.key, record.merged)
+        if verdict.level == Level.UNREAD and link.intent is None:
+            return None
+        return self._dependents.screen.view_in(self._route, record.key, record.merged, link, verdict)
 
     def _forget_refusal(self, work: Work, record: Record, link: Link) -> None:
         """No later write would remove its dead letter."""
@@ -102,7 +116,7 @@ class TwoWay:
             write.only_new, write.is_new, write.wants_event = is_guarded, True, wants_events
 
     def _consider(
-        self, plan: Plan, record: Record, link: Link, levels: Levels, force: bool, earlier: Plan | None
+        self, plan: Plan, record: Record, seen: Merged, link: Link, levels: Levels, force: bool, earlier: Plan | None
     ) -> Intent | None:
         """The write that a record needs, if any.  Reads that have to come first are added to `plan`."""
         self._note_failed_attempt(record, link)  # if the hub was stopped during it
@@ -112,7 +126,7 @@ class TwoWay:
             plan.refs.append(link.ref)
             plan.doubts[record.key] = link.history.alternatives()
             return None
-        intent = self._intent(record.merged, link, levels, force)
+        intent = self._intent(seen, link, levels, force)
         if intent is None:
             return None
         if earlier is None:
@@ -137,12 +151,13 @@ class TwoWay:
 
     def _differences(self, merged: Merged, link: Link, levels: Levels) -> Snapshot:
         """What the system lacks of a record, as far as the flow may write it."""
-        flow = self._flow
+        flow, is_withheld = self._flow, isinstance(merged, Withheld)
         if not merged.exists:
-            return {EXISTS: False} if link.exists and (flow.deletes or merged.erased) else {}
+            return {EXISTS: False} if link.exists and (flow.deletes or merged.erased or is_withheld) else {}
         values = self._mapper.select(merged.values)
         if not link.exists:
-            return {**values, EXISTS: True} if flow.creates and (flow.deletes or not link.known) else {}
+            may_return = flow.deletes or not link.known or (flow.restriction and link.was_deleted_by_hub)
+            return {**values, EXISTS: True} if flow.creates and may_return else {}
         if merged.former and link.created_at <= merged.deleted_at:  # the system has never got the deletion
             values |= self._mapper.select(dict.fromkeys(merged.dropped_fields))
         lacking = {name: value for name, value in values.items() if name not in levels and not link.has(name, value)}
@@ -167,10 +182,10 @@ class TwoWay:
             given.get(name) != intent.known[name] for name in (self._ledgers & intent.known.keys()) - levels.keys()
         )
 
-    def _item(self, record: Record, link: Link, intent: Intent) -> Item | None:
+    def _item(self, record: Record, seen: Merged, link: Link, intent: Intent) -> Item | None:
         """Also notes the write in the link."""
         ref = None if intent.creates and not link.exists else link.ref
-        item = item_for_intent(self._mapper, record.key, record.merged, intent, ref)
+        item = item_for_intent(self._mapper, record.key, seen, intent, ref)
         if item and link.intent is None and not self._flow.dry_run and link.sending(self._route.rules, intent):
             record.dirty[self._route.link_prefix] = self._route.rules
         return item

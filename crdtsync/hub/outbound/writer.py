@@ -13,9 +13,11 @@ from crdtsync.hub.kit.connector_faults import check_results, describe
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.kit.terms import require_current_term
 from crdtsync.hub.outbound.failures import Failures
+from crdtsync.hub.privacy.screen import Screen
 from crdtsync.hub.tasks.steps import Steps
 from crdtsync.hub.tasks.worker import Worker, explain
 
+KEEPING_VERSIONS = ("files", "delta")  # types of system
 ITEM_ERRORS = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError)  # a connector chokes on an item
 
 
@@ -26,11 +28,19 @@ def _without_json_null(write: Write) -> Write:
     return dataclasses.replace(write, data=data, changed=as_none(write.changed), known=known)
 
 
+def _as_erasure(write: Write) -> Write:
+    return dataclasses.replace(write, erase=True)
+
+
 class Writer:
     def __init__(self, route: Route, gate: Gate, failures: Failures, worker: Worker) -> None:
         self._flow, self._mapper, self._gate = route.flow, route.mapper, gate
         self._failures, self._worker, self._clock = failures, worker, worker.clock
         self._may_have_json_null = copies_json_null(worker.context.config, route.flow)
+        # A system that keeps past versions loses those of a withheld record too.
+        kind, mode = worker.context.config.systems[route.flow.system].type, getattr(route.flow.options, "mode", "")
+        keeps_versions = (kind in KEEPING_VERSIONS or mode == "history") and not route.two_way
+        self._erasing_screen = Screen.of(worker.context.store, route) if keeps_versions else None
         self._free_at = 0.0  # when the rate limit allows the next write
 
     def keep_rate(self, count: int) -> Steps[None]:
@@ -64,6 +74,8 @@ class Writer:
         connector, writes = self._worker.connector, [item.write for item in items]
         if self._may_have_json_null and not connector.has_json_null:
             writes = list(map(_without_json_null, writes))
+        if (screen := self._erasing_screen) is not None:
+            writes = [_as_erasure(w) if w.deleted and screen.present_verdict(w.key).hides else w for w in writes]
         require_current_term()  # the node may have stood still since it planned
         try:
             results = connector.write(self._flow, writes)

@@ -14,6 +14,7 @@ from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.logs import change_starts, cursors
 from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
+from crdtsync.hub.privacy import dependents
 from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.runtime import merging
 from crdtsync.hub.spec import Entity, HubConfig
@@ -109,6 +110,7 @@ def publish(pipeline: Pipeline) -> None:
     if config.partition is None and (risky := [message for _, message in risks(config.whole)]):
         published["risks"] = risky
     _note_unread_flows(pipeline)
+    _note_unrestricted_flows(pipeline)
     rows.put(state.CONFIG, published | _publish_partitions(pipeline))
     if rows.get(state.FORMAT_KEY) >= 2:
         note_starts(pipeline)
@@ -125,6 +127,14 @@ def _note_unread_flows(pipeline: Pipeline) -> None:
     for flow in rows.get(state.CONFIG, {}).get("partitioned_flows", ()):
         if flow["direction"] != "out" and flow["name"] not in read:
             rows.put(state.UNREAD + flow["name"], True)
+
+
+def _note_unrestricted_flows(pipeline: Pipeline) -> None:
+    """A flow of changes that gets its first rule may have sent any record."""
+    for flow in pipeline.state.rows.get(state.CONFIG, {}).get("flows", ()):
+        route = pipeline.routes.get(flow["name"])
+        if route and route.flow.deliver == "changes" and route.flow.restriction and not flow.get("restriction"):
+            pipeline.state.rows.put(state.UNNOTED + flow["name"], True)
 
 
 def _publish_partitions(pipeline: Pipeline) -> dict[str, Any]:
@@ -151,6 +161,8 @@ def _published_entities(config: HubConfig) -> dict[str, Any]:
         for field in entity["fields"].values():
             if not field["locations"]:
                 del field["locations"]
+            if field["placeholder"] is None:
+                del field["placeholder"]
     return entities
 
 
@@ -191,6 +203,7 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         (store.rows, change_starts.STARTS, {name for name, route in routes.items() if route.flow.deliver == "changes"}),
     ):
         rows.delete_all([prefix + name for name, _ in rows.items(prefix) if name not in names])
+    dependents.drop_leftovers(pipeline.config, store)
     for id, row in list(store.rows.items(state.OPEN_CONFLICTS)):
         if flow_conflicts.is_about_flow(row) and row["flow"] not in routes:
             flow_conflicts.lapse(store, id, "The flow was removed.")

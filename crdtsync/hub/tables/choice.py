@@ -23,6 +23,7 @@ def is_copied_as_it_is(config: HubConfig, likeness: Likeness) -> bool:
     columns = [column.name for column in likeness.model.columns]
     has_own_columns = any(column.name not in names for column in likeness.table().columns)
     is_masked = any(field.pii for field in flow.fields.values()) and not flow.pii
+    is_masked |= any(not each.nullable for each in likeness.model.columns if likeness.may_be_blanked(each.name))
     is_alike = flow.resource == reader.resource and all(names.get(name) == name for name in columns)
     return is_alike and not has_own_columns and not is_masked
 

@@ -84,10 +84,22 @@ class Likeness:
         flow = self.flow
         may_lack = bool(flow.read_only) or self._changes_values()
         is_personal = any(field.pii for field in flow.fields.values()) and flow.inbound and not flow.pii
+        is_personal |= self.may_be_blanked(column.name)
         is_generated_there = column.computed or (column.generated and column.name not in key)
         is_optional = column.name not in key and (may_lack or is_personal or is_generated_there)
         labels = () if self._changes_values() else column.labels
         return replace(column, computed=False, labels=labels, nullable=column.nullable or is_optional)
+
+    def may_be_blanked(self, column: str) -> bool:
+        """Whether `regions` can put a null into it."""
+        return any(self._column_for(name) == column for name in blanked_fields(self.flow))
+
+
+def blanked_fields(flow: Flow) -> list[str]:
+    """Those in which the flow writes null if they may not go to its system's region."""
+    if flow.restriction is None or not flow.restriction.region:
+        return []
+    return [name for name, field in flow.fields.items() if field.pii and field.placeholder is None]
 
 
 def _column_of_field(name: str, field: Field) -> Column:
@@ -154,6 +166,9 @@ def _is_parent(parent: Likeness, child: Likeness, key: ForeignKey) -> bool:
 def has_every_parent(parent: Likeness, child: Likeness) -> bool:
     """Whether a foreign key between their models holds between their tables too."""
     is_filtered = any(flow.where or flow.transform or not flow.backfill for flow in (parent.flow, parent.model_flow))
+    if (theirs := parent.flow.restriction) and theirs.purposes:
+        ours = child.flow.restriction
+        is_filtered |= not (ours and parent.flow.entity in ours.parents and {*theirs.purposes} <= {*ours.purposes})
     return parent.flow.creates and not is_filtered and child.flow.deletes and child.model_flow.deletes
 
 

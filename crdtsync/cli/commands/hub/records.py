@@ -68,6 +68,11 @@ def _why_lines(found: Row) -> Iterator[str]:
             yield safe(f"  {each['entity']}: {each['error'] or keys or 'no record'}")
     if notes := [safe(f"{field['field']}: {field['note']}") for field in found["fields"] if field["note"]]:
         yield from ("", *notes)
+    if found["withheld"]:
+        yield ""
+        for each in found["withheld"]:
+            what = each["source"] or ", ".join(each["fields"]) or "the record"
+            yield safe(f"Withheld from {each['system']}: {what}. {each['reason']}")
     if found["systems"]:
         yield ""
         yield from lines_of(found["systems"], ("system", "flow", "status", "last_sync"))

@@ -87,6 +87,12 @@ def _action(config: HubConfig, flow: Flow) -> Mistakes:
         if not source.backfill and holds_rows(config, source):
             reason = "the first edit of an old row would pass for a new one"
             yield "entity", f"Remove backfill = false from {source.name}, since {reason}."
+    if flow.restriction is not None:
+        topic = "consent" if flow.restriction.purposes else "regions"
+        yield (
+            "entity",
+            f"A shop's {flow.resource} cannot be taken back. Set {topic} = false in [entities.{entity.name}].",
+        )
     if flow.deliver != "state":
         yield "deliver", f"Each of a shop's {flow.resource} is sent once. Remove `deliver`."
     if shops.numbering_flows(config, flow.system, flow.entity):

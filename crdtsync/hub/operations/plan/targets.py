@@ -26,6 +26,7 @@ from crdtsync.hub.operations.reading import record_keys
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.privacy.screen import Withheld
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
 
@@ -90,6 +91,23 @@ class Writes:
             text = f"Records that {self._flow.name} cannot write, and that become dead letters: {records:,}. {example}"
             self._outcome.note(self._flow.system, text)
 
+    def _judge(self, table_rows: int, survey_cause: Cause = "first copy") -> None:
+        flow = self._flow
+        for group, effects in self._groups.items():
+            if isinstance(group, Question) or group == "event":  # the flow that reads has judged those
+                continue
+            rows = sum(effect.rows for effect in effects.all() if not effect.is_cascade)
+            cascaded = sum(effect.rows for effect in effects.all() if effect.is_cascade)
+            if group == "existing":
+                harm, what = Harm(survey_cause, table_rows, foreign=rows), "would overwrite"
+            else:
+                harm, what = Harm(group, table_rows, rows, cascaded), "would delete"
+            verdict = judge(flow, harm)
+            if verdict.action != "pass":
+                reason = f"Rows that {flow.name} {what}: {rows:,}. {verdict.reason}"
+                kind: Literal["existing", "removals"] = "existing" if harm.foreign else "removals"
+                effects.question = self._outcome.ask(Question(kind, flow.system, flow.name, reason))
+
     def _pages_of_keys(self) -> Iterator[list[str]]:
         return chunks(record_keys(self._store, self._flow.entity), KEYS_AT_ONCE)
 
@@ -104,6 +122,8 @@ class TwoWayWrites(Writes):
             for item in (planner.plan(keys, earlier=planned) if planned.refs or planned.catch_up else planned).items:
                 self._add(item)
         self._finish()
+        if "changed file" in self._groups:
+            self._judge(sum(map(len, self._pages_of_keys())))
 
     def _add(self, item: Item) -> None:
         assert item.intent is not None
@@ -114,7 +134,9 @@ class TwoWayWrites(Writes):
             return
         self._count_emails(item.write)
         if item.write.deleted:
-            self._delete(self._group_of(key), key)
+            is_withheld = self._flow.restriction and load_published(self._store, self._flow.entity, [key])[0].exists
+            is_new_rule = is_withheld and not self._previous.is_unchanged(self._route)
+            self._delete("changed file" if is_new_rule else self._group_of(key), key)
         elif item.intent.creates:
             self._effects(self._group_of(key)).of("create").add(key)
         elif changed:
@@ -176,7 +198,7 @@ class OneWayWrites(Writes):
                     self._effects(self._group_of(each.key)).of("create").add(each.key)
                     self._count_emails_of(each.key)
         self._finish()
-        self._judge(comparison.read)
+        self._judge(comparison.read, self._survey.cause)
         if self._left_alone:
             table = self._flow.resource or self._flow.entity
             self._outcome.note(self._flow.system, f"Rows of {table} that stay as they are: {self._left_alone:,}.")
@@ -229,29 +251,12 @@ class OneWayWrites(Writes):
     def _add_extra(self, mismatch: Mismatch, claim: Claim | None) -> None:
         """The record is deleted, or the flow leaves it out."""
         key, record, group = mismatch.key, mismatch.merged, self._group_of(mismatch.key)
-        is_due = self._is_due(record)
+        is_due, exists = self._is_due(record), record.exists or isinstance(record, Withheld)
         if claim is not None and claim.status == "held":
             self._delete(claim.cause, key)
         elif record.exists and not (is_due and self._planner.may_have(key)):
             self._left_alone += 1
-        elif group == "event" and ((record.exists and self._is_new) or record.correlation == CHANGED_QUERY):
+        elif group == "event" and ((exists and self._is_new) or record.correlation == CHANGED_QUERY):
             self._delete("changed file", key)
         elif is_due or self._is_repaired:
             self._delete(group if is_due or self._connector.inner.keeps_only_copies else "repair", key)
-
-    def _judge(self, table_rows: int) -> None:
-        flow = self._flow
-        for group, effects in self._groups.items():
-            if isinstance(group, Question) or group == "event":  # the flow that reads has judged those
-                continue
-            rows = sum(effect.rows for effect in effects.all() if not effect.is_cascade)
-            cascaded = sum(effect.rows for effect in effects.all() if effect.is_cascade)
-            if group == "existing":
-                harm, what = Harm(self._survey.cause, table_rows, foreign=rows), "would overwrite"
-            else:
-                harm, what = Harm(group, table_rows, rows, cascaded), "would delete"
-            verdict = judge(flow, harm)
-            if verdict.action != "pass":
-                reason = f"Rows that {flow.name} {what}: {rows:,}. {verdict.reason}"
-                kind: Literal["existing", "removals"] = "existing" if harm.foreign else "removals"
-                effects.question = self._outcome.ask(Question(kind, flow.system, flow.name, reason))

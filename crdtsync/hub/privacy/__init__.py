@@ -1,0 +1,18 @@
+"""Consent and regions: what a flow must not deliver.  See docs/guide/hub-consent.md.
+
+A flow with a `Restriction` sees each record through a `Screen`.  A record without consent looks deleted to it, and one
+that may not go to the system's region has no personal values.  Planning, verification, `reconcile`, `plan` and undo all
+look through the same screen, so the removal is an ordinary write, and nothing puts the data back.
+
+| module       | job                                                                          |
+|--------------|------------------------------------------------------------------------------|
+| `lineage`    | through which foreign keys an entity's records belong to a person            |
+| `rules`      | finds each flow's `Restriction`, and the mistakes in the file                |
+| `screen`     | judges a record, and shows it as the flow may see it                         |
+| `dependents` | finds the records whose verdict has changed although they have not           |
+| `dues`       | makes those due in a flow                                                    |
+| `changes`    | applies the screen to a flow that delivers every change                      |
+| `derived`    | keeps records without consent out of the query of a derived entity           |
+
+What keeps a removal from coming back as an edit is in `config/routes.py` and `edits/records.py`.
+"""
