@@ -361,12 +361,21 @@ class Connector:
         """
         return False
 
+    @classmethod
+    def has_own_ids(cls, flow: Flow) -> bool:
+        """With `Flow.has_local_ids`: whether the connector itself gives the system's id 7 the key `<system>-7`."""
+        return False
+
     def validate(self) -> list[Problem]:
         """Mistakes in the flows that show without a connection.  The hub does not start with any but warnings."""
         return []
 
     def check(self) -> list[Problem]:
         """Connect, and test permissions and the flows' resources.  Changes nothing.  May raise Unavailable."""
+        return []
+
+    def seen_by_check(self) -> list[tuple[Flow, str]]:
+        """After `check`: sentences about what it has found for some flows, which `hub check` prints."""
         return []
 
     def check_fence(self) -> list[Problem]:
