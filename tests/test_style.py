@@ -101,11 +101,13 @@ ARROWS = {
 # A module that is named by itself has that place, and not its folder's.
 HUB_LAYERS = [
     "__init__ _native connector extension spec kit store tracing gate.effects tasks",
-    "gate.policy", "connectors", "leases", "links", "core.pages", "mapping", "logs", "config", "records",
+    "gate.policy", "connectors", "leases", "links", "core.pages", "mapping", "logs",
+    "config privacy.lineage privacy.rules", "records", "privacy.screen privacy.dependents",
     "identity.known identity.judgement identity.checks identity.witnesses merge.flow_conflicts", "ids",
     "merge", "edits", "commit",
     "verification.budget", "core", "gate.claims gate.allowances", "identity", "tasks.worker", "kept", "partitions.keys",
-    "gate", "partitions", "inbound", "outbound", "commerce", "runtime.roles", "derived", "triggers", "operations",
+    "gate", "partitions", "inbound", "outbound privacy", "commerce", "runtime.roles", "derived privacy.derived",
+    "triggers", "operations",
     "gate.review gate.preview gate.gatekeeper", "tables",
     "operations.plan.scratch operations.plan.systems operations.plan.local_ids operations.plan.kinds",
     "operations.setup.existing_rows",

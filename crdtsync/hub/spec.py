@@ -29,6 +29,7 @@ LATER_KEYS = (
     *("each", "document", "lines", "atomic"),
     *("existing", "explicit_deletes_share", "reload_wait", "schema"),
     *("create_table", "opening_count", "all_amounts"),
+    *("purpose", "region"),  # the second of `[systems.NAME]`
 )
 
 Keys = tuple[str | int, ...]  # the path to a key of the file, such as ("flows", 2, "map")
@@ -134,6 +135,10 @@ class Field(Table):
     priority: int = 0
     deadline: Seconds = Seconds(86_400)
     locations: list[str] = []  # of a ledger.  Each becomes a ledger of its own, and this field is their total
+    placeholder: str | None = None  # in place of a personal value that `regions` withholds; `{key}` is the record's key
+
+    def placeholder_for(self, key: str) -> str | None:
+        return None if self.placeholder is None else self.placeholder.replace("{key}", key)
 
 
 def location_field(name: str, location: str) -> str:
@@ -178,6 +183,15 @@ class Movements(Table, omit_defaults=True):
         """Those that are evaluated on each line, apart from the flow's `key`."""
         own = [self.count] if self.count else [self.id, self.amount]
         return list(filter(None, [*own, self.record, self.returns, self.location, self.source, self.to]))
+
+
+class Restriction(Struct):
+    """What `consent` and `regions` mean for a flow or a derived entity; see `privacy/`."""
+
+    purposes: list[str]  # to all of which a person must have consented
+    region: str  # of the system.  Empty if all personal fields may go there
+    parents: list[str]  # the entities with whose records its own are withheld
+    digest: str  # of all the rules that count for it
 
 
 class Flow(Table):
@@ -241,6 +255,8 @@ class Flow(Table):
     atomic: bool = True  # of an entity with partitions: they write a source's transaction to a database together
     keeps_json_text: bool = False  # a flow of its entity has schema = "whole"; see `kit/json_null.py`
     has_local_ids: bool = False  # its entity has ids = "local"
+    purpose: str = ""  # for which the system needs a person's consent
+    restriction: Restriction | None = None
     own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
 
     @property
@@ -320,6 +336,10 @@ class Entity(Table):
     key: str | list[str] = ""  # likewise.  With `sql`, also the columns of the result that identify a record
     sql: str = ""  # the entity is derived: its records are the result of this query
     partitions: Annotated[int, Meta(ge=1, le=64)] = 1  # above 1, so many hubs divide its records by their keys
+    # The field that holds a person's consent, or one for each purpose.  None: that of the records which it refers to
+    consent: str | dict[str, str] | bool | None = None
+    regions: dict[str, str | bool] | bool | None = None  # for each, whose personal fields may go there.  None: likewise
+    restriction: Restriction | None = None  # with `sql`: on the records that the query reads
 
     @property
     def has_personal_fields(self) -> bool:
@@ -339,6 +359,7 @@ class System(Table):
     quorum: bool = True
     poll_interval: Seconds = Seconds(60)
     settings: Any = None  # the connector's own keys, as an instance of its `Settings`
+    region: str = ""  # for the entities' `regions`
     guard_triggers: bool | None = None  # the hub may alter a database's triggers.  False: it takes its guards out
     triggers: dict[str, Literal["guard", "run"]] = {}  # by `table.trigger`, in place of the hub's own judgement
 

@@ -21,6 +21,7 @@ from crdtsync.hub.leases.settings import mistakes as lease_mistakes
 from crdtsync.hub.logs import heartbeats
 from crdtsync.hub.logs.standbys import await_standby
 from crdtsync.hub.mapping.validation import load_schema, threshold
+from crdtsync.hub.privacy.rules import restrict
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Findings, Flow, HubConfig, Keys, System
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import FORMAT, FORMAT_KEY, NOTES, POSITIONS, State, short_digest
@@ -111,7 +112,7 @@ def problems(config: HubConfig) -> Findings:
     yield from derived.problems(config)
     yield from partitions.problems(config)
     mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
-    yield from mistakes or list(id_problems(config)) or config.extension.problems(config)
+    yield from mistakes or list(id_problems(config)) or list(restrict(config)) or config.extension.problems(config)
     for name in () if mistakes else config.systems:
         connector = new_connector(config, name)
         found = [*_directions(config, connector), *partitions.unfit_flows(config, connector), *connector.validate()]
@@ -179,6 +180,10 @@ def _field(config: HubConfig, field: Field) -> None:
         raise ValueError(f"`references` names {field.references!r}, which is not an entity of this file.")
     if field.pii and field.merge not in ("lww", "fww", "rank", "manual"):
         raise ValueError("Personal data is merged while it is encrypted, so use lww, fww, rank or manual.")
+    if field.placeholder is not None and not (field.pii and field.type in ("", "string")):
+        raise ValueError("`placeholder` is for a text field with pii = true.")
+    if field.placeholder == "{key}":
+        raise ValueError('`placeholder` must not look like a value. Write, for example, "withheld-{key}".')
     if field.pii and not (config.hub.pii_key or config.hub.pii_key_file):
         raise ValueError("Personal data needs pii_key or pii_key_file in [hub]. Make a key: openssl rand -base64 32")
 

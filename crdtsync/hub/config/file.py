@@ -47,7 +47,16 @@ VARIABLE = re.compile(r"\$(\$?)\{(\w+)(?::-([^}]*))?\}")
 SECRET_KEY = re.compile(r"secret|password|token|key|authorization", re.IGNORECASE)
 PASSWORD = re.compile(r"://[^/:@\s]*:([^@\s]+)@|password\s*=\s*(?:'([^']+)'|([^\s&]+))")
 # Attributes of a system or a flow that are no keys.
-FILLED_IN = ("settings", "options", "fields", "foreign_keys", "keeps_json_text", "has_local_ids", "own_keys")
+FILLED_IN = (
+    "settings",
+    "options",
+    "fields",
+    "foreign_keys",
+    "keeps_json_text",
+    "has_local_ids",
+    "own_keys",
+    "restriction",
+)
 DATABASES = ("postgres", "mysql", "sqlite")
 SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
 
@@ -221,7 +230,8 @@ class _Reader:
         keys = ("entities", name)
         table = self.table(value, keys)
         fields = self.table(table.pop("fields", {}), (*keys, "fields"))
-        self.refuse_unknown(table, keys, [key for key in Entity.__struct_encode_fields__ if key != "loose_keys"])
+        known = [key for key in Entity.__struct_encode_fields__ if key not in ("loose_keys", "restriction")]
+        self.refuse_unknown(table, keys, known)
         references = self.table(table.pop("foreign_keys", {}), (*keys, "foreign_keys"))
         entity = self.convert({**table, "name": name}, Entity, keys)
         for field, parent in references.items():

@@ -11,11 +11,12 @@ from crdtsync.hub.config.stock import stock_flows
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.extension import Extension, Traits
 from crdtsync.hub.kit.shares import Share
-from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_DELETES, Rules
+from crdtsync.hub.links.edit import EXISTS, IGNORED, NO_BLANKS, NO_DELETES, Rules
 from crdtsync.hub.mapping.fields import Fields
 from crdtsync.hub.mapping.mapper import Mapper
 from crdtsync.hub.mapping.offers import Offer, offers_of
-from crdtsync.hub.spec import Flow, HubConfig, Table, location_field
+from crdtsync.hub.privacy.lineage import Lineage
+from crdtsync.hub.spec import Flow, HubConfig, Restriction, Table, location_field
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pii import Cipher
 from crdtsync.support.clock import SYSTEM_CLOCK, Clock
@@ -40,6 +41,9 @@ class Route:
     traits: Traits
     extension: Extension
     clock: Clock
+    lineage: Lineage
+    # If the hub removes withheld data from the system, `rules` take no deletion or blank for an edit.  These do.
+    plain_rules: Rules | None
     share: Share | None = None  # in a partition, the records that it has
     keeps_versions: bool = False  # it delivers every change to a table of versions; see `Connector.keeps_versions`
 
@@ -53,7 +57,7 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
     """By flow name, in the order of the file.  Large values need the `store`."""
     fields = {name: Fields(entity, cipher, store) for name, entity in config.entities.items()}
     readers = {(flow.entity, flow.link): flow for flow in config.flows if flow.inbound and not flow.movements}
-    routes, extension = {}, config.extension
+    routes, extension, lineage = {}, config.extension, Lineage(config.entities, config.flows)
     traits = {flow.name: extension.traits(config, flow) for flow in config.flows}
     for flow in config.flows:
         connector = connector_class(config.systems[flow.system].type)
@@ -62,10 +66,11 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
         history = connector.coarse_versions or (two_way and not connector.marks_own_writes)
         writers = [each for each in config.flows_about(flow.entity) if each.outbound and each.link == flow.link]
         writer = writers[0] if two_way else flow
+        policies, restriction = _policies(config, reader), writer.restriction if two_way else None
         routes[flow.name] = Route(
             flow=flow,
             mapper=extension.mapper(config, flow, fields, store),
-            rules=Rules(_policies(config, reader), history),
+            rules=Rules(_without_removals(reader, policies, restriction), history),
             link_prefix=state.link_prefix(flow.entity, link_name(reader)),
             two_way=two_way,
             fingerprint=_fingerprint(config, flow, traits[flow.name], two_way),
@@ -83,6 +88,8 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             traits=traits[flow.name],
             extension=extension,
             clock=store.clock if store else SYSTEM_CLOCK,
+            lineage=lineage,
+            plain_rules=None if restriction is None else Rules(policies, history),
             share=flow.own_keys,
             keeps_versions=flow.deliver == "changes" and connector.keeps_versions(flow),
         )
@@ -122,6 +129,15 @@ def _policies(config: HubConfig, flow: Flow) -> dict[str, str]:
     return policies if flow.deletes else {**policies, EXISTS: NO_DELETES}
 
 
+def _without_removals(flow: Flow, policies: dict[str, str], restriction: Restriction | None) -> dict[str, str]:
+    """Under these, a removal of withheld data destroys nothing elsewhere, even if its echo is not recognised."""
+    if restriction is None:
+        return policies
+    personal = [name for name, field in flow.fields.items() if field.pii and policies[name] != IGNORED]
+    policies = policies | dict.fromkeys(personal if restriction.region else (), NO_BLANKS)
+    return {**policies, EXISTS: NO_DELETES} if restriction.purposes else policies
+
+
 _fields_of = cache(msgspec.structs.fields)  # which evaluates annotations, and is slow
 
 
@@ -151,6 +167,7 @@ def _fingerprint(config: HubConfig, flow: Flow, traits: Traits, two_way: bool) -
     ]
     shape += [flow.write_only, flow.creates, *traits.shape]
     shape += [msgspec.to_builtins(flow.sells)] if flow.sells else []
+    shape += [flow.restriction.digest] if flow.restriction else []
     fields = [] if flow.map or not flow.inbound else sorted(config.entities[flow.entity].fields)
     fields = ["*"] if flow.all_columns else fields
     options = options_that_count(flow.options)

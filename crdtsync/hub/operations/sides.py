@@ -24,6 +24,7 @@ from crdtsync.hub.links.edit import EXISTS, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.large import RECORD_BYTES_MAX
 from crdtsync.hub.mapping.sameness import is_stamp, is_stored_form, same, seconds_of
+from crdtsync.hub.privacy.screen import Screen, Withheld
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import Creation, Settled
@@ -128,7 +129,11 @@ class Side:
     def states(self, store: State, keys: list[str]) -> list[tuple[Merged, Link]]:
         work = Work(store)
         records = work.records(self.flow.entity, keys)
-        return [(record.merged, work.link(record, self.route.link_prefix)) for record in records]
+        states = [(record.merged, work.link(record, self.route.link_prefix)) for record in records]
+        if (screen := Screen.of(store, self.writer)) is None:
+            return states
+        pairs = zip(keys, states, strict=True)
+        return [(screen.view_in(self.route, key, merged, link), link) for key, (merged, link) in pairs]
 
     def existing(self, store: State, keys: list[str]) -> list[str]:
         """The keys without those of deleted records, which have a row but no values."""
@@ -137,6 +142,8 @@ class Side:
 
     def not_plainly_equal(self, store: State, records: Records) -> Records:
         """Those that need `differences`.  Most records are settled, and show that they agree without being expanded."""
+        if self.route.plain_rules is not None:  # they may be withheld
+            return records
         keys = [key for key, _ in records]
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
         link_rows = store.rows.packed(self.route.link_prefix, keys)
@@ -199,6 +206,7 @@ class Side:
             return []
         if not merged.exists:
             kept = link.exists and not merged.erased and not (self.writer and self.writer.flow.deletes)
+            kept &= not isinstance(merged, Withheld)
             return [] if kept else [Difference("extra")]
         if not link.exists and self.writer is None:
             return [Difference("extra")]
@@ -325,9 +333,14 @@ class Target(Side):
 
     def states(self, store: State, keys: list[str]) -> list[tuple[Merged, Link]]:
         """As flows that only write see them."""
-        return [(Merged(*astuple(each)), Link()) for each in load_published(store, self.flow.entity, keys)]
+        records = [Merged(*astuple(each)) for each in load_published(store, self.flow.entity, keys)]
+        if (screen := Screen.of(store, self.route)) is not None:
+            records = list(map(screen.view, keys, records))
+        return [(each, Link()) for each in records]
 
     def not_plainly_equal(self, store: State, records: Records) -> Records:
+        if self.flow.restriction is not None:
+            return records
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), [key for key, _ in records])
         return [(key, event) for (key, event), row in zip(records, rows, strict=True) if not self._has(event, row)]
 
@@ -354,7 +367,8 @@ class Target(Side):
     def _differences(self, key: str, event: Event, merged: Merged, link: Link) -> list[Difference]:
         mapper, data = self.route.mapper, self._written(merged)
         if data is None:
-            return [Difference("extra")] if self.flow.deletes or merged.erased or not merged.version else []
+            must_go = self.flow.deletes or merged.erased or isinstance(merged, Withheld)
+            return [Difference("extra")] if must_go or not merged.version else []
         if self.flow.map and not mapper.transforms_out:
             getters = {name: expressions.getter(self.flow.map[name]) for name in mapper.select(merged.values)}
             pairs = {name: (get(event.data), get(data)) for name, get in getters.items()}
