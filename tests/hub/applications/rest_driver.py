@@ -17,11 +17,10 @@ import subprocess
 import sys
 import time
 
-import psycopg
-
 import crdtsync
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.store import state
+from tests.hub.servers.postgres import execute
 
 FIELDS = ("code", "name", "note")
 LINES_MAX = 40
@@ -36,9 +35,7 @@ class Table:
         self._run("CREATE TABLE customers (id serial PRIMARY KEY, code text, name text, note text)")
 
     def _run(self, statement, *values):
-        with psycopg.connect(self.dsn, autocommit=True) as connection:
-            cursor = connection.execute(statement, values or None)
-            return cursor.fetchall() if cursor.description else None
+        return execute(self.dsn, statement, values or None)
 
     def key_by_code(self):
         """For a file with key = "code"."""
