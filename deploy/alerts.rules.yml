@@ -208,7 +208,8 @@ groups:
           runbook: docs/guide/runbooks.md#crdtsyncreplicationbusy
 
       - alert: CrdtsyncConsumerStalled
-        expr: crdtsync_consumer_lag_changes > 0 and crdtsync_consumer_commit_age_seconds > 600
+        # A flow of the hub may wait for its schedule. CrdtsyncHubFlowStale reports one that should be working.
+        expr: crdtsync_consumer_lag_changes{consumer!~"hub:.*"} > 0 and crdtsync_consumer_commit_age_seconds > 600
         for: 5m
         labels: {severity: warning}
         annotations:

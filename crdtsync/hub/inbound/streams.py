@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import logging
-from collections.abc import Callable, Iterator, Mapping
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any, Literal
 
@@ -16,6 +17,7 @@ from crdtsync.hub.inbound.intake import Intake
 from crdtsync.hub.inbound.rereads import read_again
 from crdtsync.hub.inbound.transactions import WholeTransactions
 from crdtsync.hub.kit.connector_faults import check_page
+from crdtsync.hub.logs.runs import Runs
 from crdtsync.hub.logs.standbys import await_standby
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.records.generated_keys import note_generated_keys
@@ -214,23 +216,34 @@ class PageReader:
 
 
 class Poller:
-    """Polls at an interval, and on demand."""
+    """Polls at an interval or by a schedule, and on demand."""
 
-    def __init__(self, reader: PageReader, interval: float) -> None:
-        self._reader, self._interval = reader, interval
+    def __init__(self, reader: PageReader, interval: float, runs: Sequence[Runs] = ()) -> None:
+        """`runs` are those of the flows, if they have a schedule.  That replaces the `interval`."""
+        self._reader, self._interval, self._runs = reader, math.inf if runs else interval, runs
         self._wanted, self._finished = Signal(), Signal()
         self._began = self._due = 0.0  # when the last complete poll began, and when the next is due
         self.began_at = 0.0  # the first of those, in seconds since 1970
+        if runs and not self.is_run_due():  # the last run has left a position, so a backfill need not wait for one
+            self._due = math.inf
+            reader.unstarted.discard("poll")
+
+    def is_run_due(self) -> bool:
+        return any(each.is_due for each in self._runs)
 
     def run(self, worker: Worker) -> Steps[None]:
-        now, is_wanted = worker.clock.monotonic(), self._wanted.is_set
+        now, is_wanted, is_run = worker.clock.monotonic(), self._wanted.is_set, self.is_run_due()
         due = min(self._due, self._began + POLL_SPACING) if is_wanted else self._due
-        if now < due and not worker.failures:
+        if now < due and not (is_run or worker.failures):
             yield min(WAKE, due - now) if is_wanted else Wait(self._wanted, min(WAKE, due - now))
             return
         self._wanted.clear()
-        began_at = worker.clock.time()
+        began_at, runs = worker.clock.time(), self._runs if is_run else ()
+        for each in runs:
+            each.attempt(worker.error)
         if (yield from self._reader.poll(worker)):
+            for each in runs:
+                each.finish()
             self.began_at = began_at
             self._began, self._due = now, worker.clock.monotonic() + self._interval
             finished, self._finished = self._finished, Signal()

@@ -9,6 +9,7 @@
 | `event_log`    | the events that were received, and the ids by which repeats are known |
 | `dead_letters` | quarantined events and failed deliveries                              |
 | `queues`       | each system's inbox, and operators' requests                          |
+| `runs`         | when each flow with a `schedule` is due, and how its last run went    |
 | `heartbeats`   | what the hubs that could take a system over have received             |
 | `stats`        | counters and latencies since this node's hub started                  |
 | `metrics`      | the same for each minute, in the store                                |

@@ -114,6 +114,10 @@ def depth(store: State, queue: str) -> int:
     return sum(int(key.rpartition("-")[2]) for key in store.logs.bucket.keys(f"{state.QUEUES}{queue}/"))
 
 
+def is_empty(store: State, queue: str) -> bool:
+    return next(iter(store.logs.bucket.keys(f"{state.QUEUES}{queue}/")), None) is None
+
+
 class Reader:
     """Takes the entries of one queue.  An entry stays until it is `done`, so it is read at least once."""
 

@@ -119,7 +119,7 @@ class DeliveryLoop:
             return False
         for delivery in flows:
             yield from delivery.do_chores()
-        asked, takes_changes = self._clock.time(), self._clock.monotonic() >= self._next_batch
+        asked, takes_changes = self._clock.time(), self._takes_changes()
         with self._batches.lock:
             # Again, since a transaction that was committed meanwhile may concern further flows.
             if not (flows := flows if len(flows) == len(self.active) else choose()):
@@ -143,6 +143,10 @@ class DeliveryLoop:
         if any(due.keys for due in dues.values()):
             yield self._linger()
         return False
+
+    def _takes_changes(self) -> bool:
+        """Otherwise a turn only answers requests."""
+        return self._clock.monotonic() >= self._next_batch
 
     def _linger(self) -> float:
         return LINGER if self._tiers == {"normal"} else 0
