@@ -14,7 +14,7 @@ PACKAGE = ROOT / "crdtsync"
 GENERATED = PACKAGE / "transport" / "pb"
 
 # Who may import whom, as ARCHITECTURE.md draws it.  A name stands for itself and all below it.
-LEAVES = {"errors", "config", "settings", "support", "version"}
+LEAVES = {"encryption", "errors", "config", "settings", "support", "version"}
 KERNELS = LEAVES | {"kernels"}
 CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
@@ -29,6 +29,7 @@ ARROWS = {
     "settings.keywords": {"config"},
     "config": {"errors", "settings.bounds", "settings.http_proxy"},
     "listener": {"errors", "config"},
+    "encryption": {"errors"},
     "_native": set(),
     "kernels": {"_native"},
     "clocks": KERNELS,

@@ -27,6 +27,7 @@ LATER_KEYS = (
     *("verify", "verify_every", "repair", "deletes_max", "explicit_deletes_max", "latency_max"),
     *("deliver", "since", "when", "table_like", "all_columns", "unexplained", "sells"),
     *("each", "document", "lines", "atomic"),
+    *("schedule", "time_zone"),
     *("existing", "explicit_deletes_share", "reload_wait", "schema"),
     *("create_table", "opening_count", "all_amounts"),
     *("purpose", "region"),  # the second of `[systems.NAME]`
@@ -258,6 +259,13 @@ class Flow(Table):
     purpose: str = ""  # for which the system needs a person's consent
     restriction: Restriction | None = None
     own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
+    schedule: str = ""  # a cron expression.  The flow polls and delivers only then; see `logs/runs.py`
+    time_zone: str = "UTC"  # of `schedule`
+
+    @property
+    def timetable(self) -> tuple[str, ...]:
+        """Equal for flows that have the same schedule, and empty without one."""
+        return (*self.schedule.split(), self.time_zone) if self.schedule else ()
 
     @property
     def inbound(self) -> bool:

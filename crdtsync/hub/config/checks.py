@@ -10,7 +10,7 @@ from typing import Any
 
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import changes, columns, derived, keyless, partitions, stock
+from crdtsync.hub.config import changes, columns, derived, keyless, partitions, schedules, stock
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -116,6 +116,7 @@ def problems(config: HubConfig) -> Findings:
     for name in () if mistakes else config.systems:
         connector = new_connector(config, name)
         found = [*_directions(config, connector), *partitions.unfit_flows(config, connector), *connector.validate()]
+        found += schedules.unfit_flows(config, connector)
         yield from ((keys_of(config, name, problem), problem.message) for problem in found if not problem.warning)
         connector.close()
 
@@ -230,6 +231,7 @@ def _flow(config: HubConfig, flow: Flow, keys: Keys) -> Findings:
     yield from (((*keys, key), message) for key, message in changes.mistakes(config, flow))
     yield from (((*keys, key), message) for key, message in stock.mistakes(config, flow))
     yield from (((*keys, key), message) for key, message in keyless.mistakes(config, flow))
+    yield from (((*keys, key), message) for key, message in schedules.mistakes(config, flow))
 
 
 def _writable(expression: str) -> None:

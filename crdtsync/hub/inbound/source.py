@@ -21,6 +21,7 @@ from crdtsync.hub.inbound.partitioned import ParcelReader
 from crdtsync.hub.inbound.remapping import remap_links
 from crdtsync.hub.inbound.streams import PageReader, Poller
 from crdtsync.hub.logs import verifications
+from crdtsync.hub.logs.runs import Runs
 from crdtsync.hub.partitions.collector import collected_pages
 from crdtsync.hub.partitions.dispatcher import Dispatcher
 from crdtsync.hub.partitions.divider import Divider
@@ -60,7 +61,9 @@ class Source:
         self._backfills = Backfills(pipeline.state, pipeline.lock, self._intake, can_scan="scan" in methods)
         passed_on = partitioned_readers(pipeline.config, system)
         self._pages = self._page_reader(system, methods - {"scan"}, exchange, passed_on)
-        self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval)
+        scheduled = [route for route in self._intake.routes if route.flow.schedule]
+        self.runs = {each.flow.name: Runs(pipeline.state, each.flow, "in", each.fingerprint) for each in scheduled}
+        self._poller = Poller(self._pages, pipeline.config.systems[system].poll_interval, list(self.runs.values()))
         self._intake.request_poll = self._poller.request
         inbox = InboxReader(pipeline.state, pipeline.cipher, self._intake, self._backfills, self._poller)
         self._preparing, self._ready = threading.Lock(), False
@@ -117,6 +120,10 @@ class Source:
             return True
         interrupted = self._pipeline.in_flight.unanswered_at(reader.link_prefix)
         return self._pages.reports_backlog and not self.has_read_until(max(self._started, interrupted))
+
+    def is_poll_due(self) -> bool:
+        """Whether a scheduled poll is due or under way."""
+        return self._poller.is_run_due()
 
     def take_fetched(self, flow: Flow, events: list[Event]) -> None:
         for event in events:

@@ -18,6 +18,7 @@ from crdtsync.hub.gate.gate import WITHHELD, Gate
 from crdtsync.hub.gate.survey import Surveyor
 from crdtsync.hub.inbound.rereads import fetch
 from crdtsync.hub.inbound.source import Source
+from crdtsync.hub.logs.runs import Runs
 from crdtsync.hub.outbound.carried_rows import CarriedRows, Positions
 from crdtsync.hub.outbound.dues import Due, DueSource
 from crdtsync.hub.outbound.failures import Failures
@@ -105,7 +106,9 @@ class Delivery:
         self.is_new = True  # it has not had a turn since it was opened
         self.is_unfinished = False  # it needs another turn even without news
         self.was_left_out = False  # since it has last delivered all that was due: it was paused, or set apart
-        self.delivered_until = 0.0  # every change that was stored before this time is delivered or a dead letter
+        self.runs = Runs(pipeline.state, flow, "out", route.fingerprint) if flow.schedule else None
+        # Every change that was stored before this time is delivered or a dead letter.
+        self.delivered_until = self.runs.last.covered if self.runs else 0.0
         # Its plans read only the store, so that they can be made under the pipeline's lock.
         self.plans_at_once = route.two_way and route.exact and "poll" not in parts.source.workers
         self._parts, self._pipeline, self._planner = parts, pipeline, parts.planner
@@ -353,6 +356,8 @@ class Delivery:
         for status, number in Counter([result.status for result in counted if result is not WITHHELD]).items():
             stats.count(name, "out", OUTCOMES[status], number)
         if self.first_copy.is_copying:  # its rows are no changes, and the changes among them wait behind it
+            return
+        if self.runs is not None:  # a change is not late for having waited for its run
             return
         pairs: Iterable[tuple[Item, Result]] = zip(items, results, strict=True)
         if repeated:

@@ -1,8 +1,9 @@
 """Builds the outbound flows of one system, and decides which of them share a loop.
 
 A database's flows are one group, unless their pace differs: flows of the tier `batch` are a group for each `every`, and
-a flow with a `rate` is alone.  A group of several has a worker and a connection of its own, and the flows' workers only
-show their status.  If one flow keeps failing, it is set *apart*: its own worker tries on, and the others go on.
+so are the flows of each `schedule`.  A flow with a `rate` is alone.  A group of several has a worker and a connection
+of its own, and the flows' workers only show their status.  If one flow keeps failing, it is set *apart*: its own worker
+tries on, and the others go on.
 
 Any other flow has a loop of its own.  Those of one tier share a few threads.
 """
@@ -33,6 +34,7 @@ from crdtsync.hub.outbound.one_way import OneWay
 from crdtsync.hub.outbound.ordered.grouping import Grouping
 from crdtsync.hub.outbound.ordered.rounds import RoundLoop
 from crdtsync.hub.outbound.ordered.transaction import Compounds
+from crdtsync.hub.outbound.scheduled import ScheduledLoop
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.partitions.layout import joint_flows
@@ -109,6 +111,7 @@ class OutboundFlows:
                 dues = DueRecords(pipeline, route, takes_windows=is_ordered, has_run=has_run)
             holds = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
             holds += [lambda: not source.may_write(flow)] if route.two_way else []
+            holds += [source.is_poll_due] if route.two_way and flow.schedule else []  # a run reads before it writes
         chores: list[Callable[[], Steps[bool]]] = [planner.tidy_up] if isinstance(planner, TwoWay) else []
         return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, holds, chores)
 
@@ -124,23 +127,25 @@ class OutboundFlows:
                 self._jobs[each.flow.name] = partial(shared.run_apart, each, self._loop(each.worker, [each]))
                 each.worker.lane = f"out/{self._system}/apart/{number % APART_LANES}"
         if not is_joint:  # which blocks while it waits for a round
-            self._lanes[first.flow.tier] += 1
-            worker.lane = f"out/{self._system}/{first.flow.tier}/{self._lanes[first.flow.tier] % LANES_MAX}"
+            tier = "batch" if first.flow.schedule else first.flow.tier  # so that a long run delays no prompt flow
+            self._lanes[tier] += 1
+            worker.lane = f"out/{self._system}/{tier}/{self._lanes[tier] % LANES_MAX}"
 
     def _loop(self, worker: Worker, flows: Sequence[Delivery], *, is_joint: bool = False) -> DeliveryLoop:
         pipeline = self._pipeline
+        loop = ScheduledLoop if flows[0].flow.schedule else DeliveryLoop
         if not flows[0].is_ordered:
-            return DeliveryLoop(worker, flows, Batches())
+            return loop(worker, flows, Batches())
         grouping = Grouping(pipeline, worker, self._ordered, self._compounds)
         if is_joint and self._exchange is not None and pipeline.config.partition is not None:
             return RoundLoop(worker, flows, grouping, self._exchange)
-        return DeliveryLoop(worker, flows, grouping)
+        return loop(worker, flows, grouping)
 
 
 def _pace(flow: Flow) -> object:
     if flow.rate:
         return flow.name
-    return flow.every if flow.tier == "batch" else None
+    return flow.timetable or (flow.every if flow.tier == "batch" else None)
 
 
 class _SharedLoop:

@@ -12,7 +12,7 @@ from crdtsync.hub.config.derived import verified_as
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.config.routes import consumer_name
 from crdtsync.hub.core.pipeline import Pipeline
-from crdtsync.hub.logs import change_starts, cursors
+from crdtsync.hub.logs import change_starts, cursors, runs
 from crdtsync.hub.merge import doubted_counts, flow_conflicts, level_conflicts
 from crdtsync.hub.privacy import dependents
 from crdtsync.hub.records.stored import read_published
@@ -195,7 +195,10 @@ def drop_leftovers(pipeline: Pipeline) -> None:
         if name in pipeline.config.entities and not pipeline.config.entities[name].sql:
             store.rows.delete(state.DERIVED + name)
     verified = {*routes, *(verified_as(entity) for entity in pipeline.config.entities.values() if entity.sql)}
+    scheduled = [route.flow for route in routes.values() if route.flow.schedule]
     for rows, prefix, names in (
+        (store.rows, runs.key_of("", "in"), {flow.name for flow in scheduled if flow.inbound}),
+        (store.rows, runs.key_of("", "out"), {flow.name for flow in scheduled if flow.outbound}),
         (store.rows, state.BACKFILLS, {name for name, route in routes.items() if route.flow.inbound}),
         (store.rows, state.GAPS, verified),
         (store.rows, state.VERIFY_REQUESTS, verified),
