@@ -21,7 +21,7 @@ import pyarrow.parquet as pq
 from deltalake.transaction import AddAction
 from xxhash import xxh3_64_intdigest
 
-from crdtsync.hub.connectors.delta.columns import CURRENT, DELETED, KEY, OWN
+from crdtsync.hub.connectors.delta.columns import CURRENT, DELETED, KEY
 from crdtsync.hub.connectors.delta.table import DataFile, Table
 
 FILE_BYTES = 32 << 20  # of a file's rows in memory
@@ -29,6 +29,7 @@ SMALL_SHARE = 0.25  # of that.  The name of a smaller file says so, since its si
 SMALL, LARGE = "small-", "part-"
 SMALL_FILES_MAX = 8
 ROWS_AT_ONCE = 65_536
+SAMPLE_ROWS = 1000
 
 
 class Rows:
@@ -48,14 +49,15 @@ class Rows:
     def with_keys(self, keys: Sequence[str]) -> Any:
         """Their latest rows."""
         schema, wanted = self._table.schema, pa.array(keys, pa.string())
-        parts = (rows for file in self._files_with(keys) for rows in self._read(file, schema))
+        parts = (rows for file in self._files_with(_sorted_hashes(keys)) for rows in self._read(file, schema))
         return pa.concat_tables([schema.empty_table(), *(_latest(rows.filter(_has(rows, wanted))) for rows in parts)])
 
     def replace(self, keys: Sequence[str], new: Any, erased: Sequence[str] = ()) -> None:
         """In one commit, put new rows in place of the latest rows of `keys`, and remove all rows of the `erased`."""
         files, schema = self._table.files(), self._table.schema
         replaced, gone = pa.array(keys, pa.string()), pa.array(erased, pa.string())
-        touched = self._files_with([*keys, *erased])
+        wanted = _sorted_hashes([*keys, *erased])
+        touched = self._files_with(wanted)
         if erased and CURRENT in schema.names:
             touched += [file for file in files if file not in touched and self._has_any(file, gone)]
         if not (touched or len(new)):
@@ -70,12 +72,16 @@ class Rows:
                     is_dropped = pc.and_(is_dropped, _is_latest(rows))
                 output.add(rows.filter(pc.invert(pc.or_(is_dropped, _has(rows, gone)))))
         output.add(new)
-        self._table.commit(output.finish(), touched)
+        self._table.commit(added := output.finish(), touched)
+        if len(added) == 1 and CURRENT not in schema.names:  # which spares reading the keys of the new file
+            old = [hashes[~_among(hashes, wanted)] for hashes in (self._hashes[file.path] for file in touched)]
+            self._hashes[added[0].path] = np.sort(np.concatenate([*old, _sorted_hashes(new[KEY].to_pylist())]))
 
-    def _files_with(self, keys: Sequence[str]) -> list[DataFile]:
-        files, wanted = self._table.files(), _sorted_hashes(keys)
+    def _files_with(self, wanted: Any) -> list[DataFile]:
+        """`wanted` are the hashes of keys."""
+        files = self._table.files()
         self._hashes = {file.path: self._hashes_in(file) for file in files}
-        return [file for file in files if _overlap(self._hashes[file.path], wanted)]
+        return [file for file in files if _among(wanted, self._hashes[file.path]).any()]
 
     def _hashes_in(self, file: DataFile) -> Any:
         if file.path not in self._hashes:
@@ -103,8 +109,9 @@ def _sorted_hashes(keys: Sequence[str]) -> Any:
     return np.sort(np.fromiter(map(xxh3_64_intdigest, map(str.encode, keys)), np.uint64, len(keys)))
 
 
-def _overlap(hashes: Any, wanted: Any) -> bool:
-    return bool(len(hashes) and (hashes.take(hashes.searchsorted(wanted), mode="clip") == wanted).any())
+def _among(some: Any, hashes: Any) -> Any:
+    """For each of `some`, whether the sorted `hashes` have it."""
+    return hashes.take(hashes.searchsorted(some), mode="clip") == some if len(hashes) else np.zeros(len(some), bool)
 
 
 def _has(rows: Any, keys: Any) -> Any:
@@ -118,6 +125,11 @@ def _is_latest(rows: Any) -> Any:
 
 def _latest(rows: Any) -> Any:
     return rows.filter(_is_latest(rows)) if CURRENT in rows.schema.names else rows
+
+
+def _repeats(texts: Any) -> bool:
+    """Whether a dictionary is worth the time that it takes."""
+    return bool(2 * pc.count_distinct(texts).as_py() <= len(texts))
 
 
 class _Output:
@@ -149,7 +161,8 @@ class _Output:
     def _write(self, pending: list[Any]) -> None:
         rows, sink = pa.concat_tables(pending), pa.BufferOutputStream()
         pending.clear()
-        repeating = [name for name in rows.schema.names if name not in (*OWN, *self._numbers)]
+        sample = rows.slice(0, SAMPLE_ROWS)
+        repeating = [each.name for each in rows.schema if each.type == pa.string() and _repeats(sample[each.name])]
         pq.write_table(rows, sink, ROWS_AT_ONCE, use_dictionary=repeating, store_schema=False)
         name = f"{SMALL if rows.nbytes < SMALL_SHARE * FILE_BYTES else LARGE}{uuid4()}.parquet"
         self._added.append(self._table.put_file(name, sink.getvalue(), self._statistics(rows)))

@@ -54,11 +54,14 @@ class Table:
     # -- reading
 
     def load(self) -> None:
-        """From the start, since the library's incremental update overlooks that a table was deleted or replaced."""
+        """The library's incremental update overlooks that a table was deleted or replaced, so it needs a stamp."""
         position = self._notes.get(f"position/{self._name}")
         stamp, self._loaded_at = self._storage.stamp(self._name), -math.inf
         try:
-            self._delta = DeltaTable(self.location, storage_options=self._storage.options)
+            if self._delta and stamp is not None and stamp == self._stamp:
+                self._delta.update_incremental()
+            else:
+                self._delta = DeltaTable(self.location, storage_options=self._storage.options)
         except TableNotFoundError:
             self._delta, self._has_other_files = None, bool(set(self._storage.names(self._name)) - {LOG})
         self.schema = pa.schema(self._delta.schema().to_arrow() if self._delta else [])
@@ -173,6 +176,7 @@ class Table:
             )  # fmt: skip
         except CommitFailedError as error:
             raise Unavailable(f"The commit to {self.location} has failed, perhaps for another writer's.") from error
+        self._stamp = self._storage.stamp(self._name)
         self._storage.sync_commit(self._name, version)
         self._notes.put(f"position/{self._name}", [self._id, version])
 
