@@ -225,7 +225,8 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
     erased = wait_until(store.clock, lambda: (now := merged()).erased and now.version > before, deadline)
     writers = hub.writers(entity)
     for flow in writers if erased else ():
-        if not flow.two_way:  # its cursor does not say where it is, and a batch flow would wait for its schedule
+        # A one-way flow's cursor does not say where it is, and a batch or a run may be hours away.
+        if flow.schedule or not flow.two_way:
             deliver_again(store, flow.name, [key])
     until = store.clock.unique_id()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Any, cast
@@ -12,9 +13,10 @@ from crdtsync.hub.gate.claims import WITHHELD
 from crdtsync.hub.identity.restores import OUTDATED
 from crdtsync.hub.logs import cursors, queues
 from crdtsync.hub.logs.cursors import Lag
+from crdtsync.hub.logs.runs import RUNS
 from crdtsync.hub.merge import level_conflicts
 from crdtsync.hub.merge.undated import UNDATED
-from crdtsync.hub.operations import health, totals
+from crdtsync.hub.operations import health, schedules, totals
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
 from crdtsync.hub.operations.health import FAILING, STATES
 from crdtsync.hub.operations.partitions import in_partition
@@ -25,7 +27,7 @@ from crdtsync.hub.store.state import Rows, State
 
 REDELIVERIES = state.ROOT + "redeliveries/"  # + flow: the size of its latest outbound backfill
 OF_EACH_FLOW = (
-    state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.SEGMENTS, state.GAPS, OUTDATED, WITHHELD,
+    state.PAUSED, state.BACKFILLS, REDELIVERIES, state.CURSORS, state.SEGMENTS, state.GAPS, OUTDATED, WITHHELD, RUNS,
 )  # fmt: skip
 PROGRESS_SECONDS = 10  # for which the rate of a first copy is shown after it was measured
 CLOCK_SLACK = 5  # s by which the reader's clock may be ahead of a node's
@@ -209,16 +211,19 @@ def _add_health(
     asked: dict[str, list[Row]],
     losses: list[Row],
 ) -> None:
-    """Give each flow's row its `verification`, and why it is `degraded`.  `losses` are dead letters."""
+    """Give each flow's row its `verification` and `schedule`, and why it is `degraded`.  `losses` are dead letters."""
     specs, latencies = {flow.name: flow for flow in hub.flows}, health.latencies(store)
     workers = {name for beat in beats.values() for name in beat["workers"]}
     polled = {name: each.get("poll_interval", 0) for name, each in hub.systems.items() if f"poll/{name}" in workers}
+    polled |= {flow.system: math.inf for flow in hub.flows if flow.inbound and flow.schedule}
     for row in flows:
         flow = specs[row["name"]]
         sources = [each.system for each in hub.flows_about(flow.entity) if each.inbound]
         polled_every = max((polled.get(system, 0) for system in sources), default=0)
         row["verification"] = health.verification_of(store, hub, flow)
+        schedules.add_schedule(store, row, flow)
         row["degraded"] = health.degradations(row, flow, latencies.get(flow.name), polled_every)
+        row["degraded"] += schedules.degradations(row)
         health.add_questions(store, row, flow, asked.get(flow.name, []))
         if flow.deliver == "changes":
             row["degraded"] += _missed_changes(store, hub, beats, flow, losses)

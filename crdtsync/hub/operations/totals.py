@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from crdtsync.hub.kit.batching import grouped
+from crdtsync.hub.operations import schedules
 from crdtsync.hub.operations.health import STATES
 from crdtsync.hub.operations.reading import Row
 
@@ -74,6 +75,7 @@ def _flow(rows: list[Row]) -> Row:
         "dead_letters": _over(rows, "dead_letters", sum),
         "backfill": _over(rows, "backfill", lambda some: _backfill(list(some))),
         "verification": _over(rows, "verification", lambda some: verification(list(some))),
+        "schedule": _over(rows, "schedule", schedules.worst),
         "degraded": list(dict.fromkeys(reason for row in rows for reason in row["degraded"])),
     }
 

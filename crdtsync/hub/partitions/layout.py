@@ -111,6 +111,5 @@ def joint_flows(config: HubConfig, system: str) -> list[Flow]:
     readers = (flow for flow in file.flows if flow.inbound and file.entities[flow.entity].is_partitioned)
     entities = {flow.entity for flow in readers if connector_can(file, flow.system, "transaction")}
     writers = [flow for flow in file.flows_of(system) if flow.outbound and flow.entity in entities and flow.atomic]
-    return [
-        flow for flow in writers if flow.deliver == "state" and not (flow.dry_run or flow.rate or flow.tier == "batch")
-    ]
+    prompt = (flow for flow in writers if not (flow.rate or flow.tier == "batch" or flow.schedule))
+    return [flow for flow in prompt if flow.deliver == "state" and not flow.dry_run]

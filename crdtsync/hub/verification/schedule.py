@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from enum import Enum, auto
 
+from crdtsync.hub.logs.runs import Runs
 from crdtsync.hub.logs.verifications import Report
 from crdtsync.hub.operations.sides import Side
 from crdtsync.hub.outbound.delivery import Delivery
@@ -26,9 +27,13 @@ class Purpose(Enum):
 class Schedule:
     """What the verifier keeps in memory about one flow.  `every` is 0 if it has no regular passes."""
 
-    def __init__(self, side: Side, report: Report, every: float, delivery: Delivery | None, clock: Clock) -> None:
+    def __init__(
+        self, side: Side, report: Report, every: float, delivery: Delivery | None, runs: Runs | None, clock: Clock
+    ) -> None:
+        """`runs` are those of a flow with a `schedule`, whose system is left alone between them."""
         self.side, self.flow, self.report, self.every, self.delivery = side, side.flow, report, every, delivery
-        self._clock, self.memory = clock, Memory()
+        self._clock, self.memory, self._runs = clock, Memory(), runs
+        self._epoch_asked_after: float | None = None  # the end of a run
         self.purpose = Purpose.REGULAR
         self.request = report.request  # an operator's last one
         self.due = self._regular_turn(0 if report.error or report.drift else report.finished or report.since)
@@ -37,6 +42,19 @@ class Schedule:
 
     def _regular_turn(self, after: float) -> float:
         return after + self.every if self.every else math.inf
+
+    def is_due(self, now: float) -> bool:
+        """A regular pass over a flow with a `schedule` waits for the end of its next run."""
+        if self._runs is None or self.purpose is not Purpose.REGULAR:
+            return self.due <= now
+        return self._runs.last.finished is not None and self.due <= self._runs.last.finished
+
+    def take_epoch_turn(self) -> bool:
+        """Whether to ask the target now if it has lost its data.  With a `schedule`, that is once after each run."""
+        if self._runs is None:
+            return True
+        before, self._epoch_asked_after = self._epoch_asked_after, self._runs.last.finished
+        return self._epoch_asked_after not in (None, before)
 
     @property
     def is_routine(self) -> bool:

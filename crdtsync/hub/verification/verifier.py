@@ -91,7 +91,9 @@ class Verifier:
                 verifications.note_gap(
                     self._store, flow.name, "lost", "The flow has changed, and may select other rows."
                 )
-        return Schedule(side, report, every, deliveries[side.writer.flow.name] if side.writer else None, self._clock)
+        delivery = deliveries[side.writer.flow.name] if side.writer else None
+        runs = delivery.runs if delivery and flow.outbound else self._source.runs.get(flow.name)
+        return Schedule(side, report, every, delivery, runs, self._clock)
 
     # -- which flow is next
 
@@ -101,7 +103,7 @@ class Verifier:
             schedule.take_request(request)
         now, began = self._clock.time(), self._clock.processor_time()
         self._unusual = [each for each in self._schedules if not each.is_routine]
-        due = sorted((each for each in self._schedules if each.due <= now), key=lambda each: each.due)
+        due = sorted((each for each in self._schedules if each.is_due(now)), key=lambda each: each.due)
         urgent = self._most_urgent()
         if (chosen := urgent or next(filter(self._is_ready, due), None)) is None:
             worker.disconnect()
@@ -179,7 +181,7 @@ class Verifier:
         if self._clock.monotonic() < self._epochs_due:
             return
         for schedule in self._schedules:
-            if not schedule.flow.inbound and self._is_running(schedule):
+            if not schedule.flow.inbound and self._is_running(schedule) and schedule.take_epoch_turn():
                 try:
                     if self.worker.connector.can("data_epoch"):
                         self._note_epoch(schedule, self.worker.connector.data_epoch(schedule.flow))

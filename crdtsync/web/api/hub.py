@@ -136,7 +136,7 @@ def hub_status(call: Call, bucket: Bucket = "") -> Row:
 
 @routes.get("/hub/flows", VIEW_HUB)
 def hub_flows(call: Call, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "") -> Page:
-    """List the state, lag, freshness and backfill of each flow and direction."""
+    """List the state, lag, freshness, backfill and scheduled runs of each flow and direction."""
     with hub_state(call, bucket) as store:
         return _page(operations.status.status(store)["flows"], cursor, limit)
 

@@ -6,6 +6,7 @@ import functools
 import math
 import time
 from collections.abc import Iterator
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 import click
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 HEALTH_COLUMNS = ("flow", "direction", "verification", "last_verified", "agreed", "source_backlog")
 COPY_COLUMNS = ("first_copy", "rows", "per_second", "time_left")
+SCHEDULE_COLUMNS = ("flow", "direction", "schedule", "last_run", "result", "next_run")
 VERIFICATION_STATES = {"decision": "waits for a decision", "gap": "unverified gap"}
 
 name_argument = click.argument("name", metavar="FLOW|SYSTEM")
@@ -59,6 +61,9 @@ def _status_lines(found: Row) -> Iterator[str]:
     yield ""
     yield from lines_of(map(_health_row, found["flows"]), HEALTH_COLUMNS)
     yield ""
+    if scheduled := [row for row in found["flows"] if row["schedule"]]:
+        yield from lines_of(map(_schedule_row, scheduled), SCHEDULE_COLUMNS)
+        yield ""
     if found["first_copy"]:
         yield from lines_of(map(_copy_row, found["first_copy"]), COPY_COLUMNS)
         yield ""
@@ -66,6 +71,25 @@ def _status_lines(found: Row) -> Iterator[str]:
     yield from (f"Warning: {safe(text)}" for text in found["warnings"])
     counts = f"{plural(found['open_conflicts'], 'open conflict')}, {plural(found['dead_letters'], 'dead letter')}"
     yield f"The hub is {found['state'] if found['healthy'] else 'not healthy'}: {counts}."
+
+
+def _schedule_row(row: Row) -> Row:
+    from crdtsync.hub.kit.cron import zone_named
+
+    schedule = row["schedule"]
+
+    def local(instant: str | None) -> str | None:
+        zone = zone_named(schedule["time_zone"])
+        return instant and datetime.fromisoformat(instant).astimezone(zone).strftime("%Y-%m-%d %H:%M %Z")
+
+    result = schedule["state"]
+    if schedule["last_finished"]:
+        took = datetime.fromisoformat(schedule["last_finished"]) - datetime.fromisoformat(schedule["last_run"])
+        result = f"done in {duration(max(took.total_seconds(), 0))}" + ", after a failure" * bool(schedule["error"])
+    return {
+        "flow": row["name"], "direction": row["direction"], "schedule": schedule["expression"], "result": result,
+        "last_run": local(schedule["last_run"]), "next_run": local(schedule["next_run"]),
+    }  # fmt: skip
 
 
 def _copy_row(stage: Row) -> Row:

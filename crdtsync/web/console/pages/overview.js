@@ -11,6 +11,7 @@ import { action, ago, badge, card, heading, notice, table, tile, toast } from ".
 import { partitionNote, subject } from "./conflict.js";
 import { flowControls, flowStatus, lettersLink } from "./flows.js";
 import { backlog, map } from "./map.js";
+import { schedulesCard } from "./schedules.js";
 
 const FINDINGS_MAX = 6;
 const rates = new Rates();
@@ -47,6 +48,7 @@ export async function overview({ query: { bucket }, hub: known, may }) {
     h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),
     status && card(hub ? "Systems and nodes" : "Nodes", map(view), h("span.muted", `as seen from ${status.node}`)),
     hub && card("Flows", flowTable(view)),
+    hub && schedulesCard(flows),
     hub && card("Verification", verificationTable(view)),
     hub && card("Last 30 minutes", bars(activity.minutes, (row) => row.minute.slice(11, 16)), legend()),
   ];

@@ -7,6 +7,7 @@ import { href, refresh } from "../router.js";
 import { action, ago, back, badge, card, empty, facts, heading, table } from "../ui.js";
 import { flowControls, flowStatus, lettersLink } from "./flows.js";
 import { backlog, flowState } from "./map.js";
+import { schedulesCard } from "./schedules.js";
 
 const LEVELS = { ok: "good", warning: "warn", error: "bad" };
 const DIRECTIONS = { in: "read from the system", out: "written to the system", both: "read and written" };
@@ -61,6 +62,7 @@ function detail(system, bucket, mayOperate) {
       ["Dead letters", (flow) => lettersLink(flow, bucket), "number"],
       ...(mayOperate ? [["Actions", (flow) => flowControls(flow, bucket), "actions"]] : []),
     ], system.running, (flow) => `${flow.direction}/${flow.name}`)),
+    schedulesCard(system.running),
     system.flows.map((flow) => mappingCard(flow, bucket)),
   ];
 }
