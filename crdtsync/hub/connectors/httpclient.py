@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import ssl
 import time
 from collections.abc import Mapping
@@ -51,6 +52,17 @@ class Response:
         except ValueError:
             return 0
         return min(max(seconds, 0), RETRY_AFTER_MAX)
+
+
+def _hide_queries(record: logging.LogRecord) -> bool:
+    """urllib3 logs the target of each request, whose query may have a key."""
+    if isinstance(record.args, tuple):
+        record.args = tuple(each.partition("?")[0] if isinstance(each, str) else each for each in record.args)
+    return True
+
+
+for _logger in ("urllib3.connectionpool", "urllib3.connection"):
+    logging.getLogger(_logger).addFilter(_hide_queries)
 
 
 def _for_own_authority() -> ssl.SSLContext:

@@ -15,6 +15,7 @@ from tests.hub.servers.postgres import execute
 from tests.hub.whole_databases.databases import Postgres
 
 PROGRAMS = {
+    "drf": "drf_site.py",
     "oscar": "oscar_shop.py",
     "pagila": "pagila_rentals.py",
     "sideshow": "sideshow_store.py",
