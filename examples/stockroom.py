@@ -8,7 +8,7 @@ from urllib.parse import quote
 import urllib3
 from msgspec import Meta
 
-from crdtsync.hub import Connector, Event, Flow, Page, Problem, Result, Seconds, Table, Unavailable, Write
+from crdtsync.hub import Connector, Event, Flow, Page, Problem, Result, Seconds, Table, Unavailable, Write, to_json
 
 
 class Stockroom(Connector):
@@ -42,11 +42,12 @@ class Stockroom(Connector):
         if write.deleted:
             status, body = self.call("DELETE", path)
         else:
-            status, body = self.call("PATCH", path, {"set": write.changed, "expect": write.known})
+            expected = write.ref if write.known else None  # a one-way flow overwrites
+            status, body = self.call("PATCH", path, {"set": write.changed, "if_revision": expected})
             if status == 404:
                 if not flow.creates:
                     return Result()
-                status, body = self.call("PUT", path, write.data)
+                status, body = self.call("PUT", path, write.record)
         if status == 200:
             return Result(event=self.event(body))  # by this the hub will recognise the echo
         if status == 409:
@@ -54,7 +55,8 @@ class Stockroom(Connector):
         return Result("rejected", body["error"])
 
     def event(self, item: dict[str, Any]) -> Event:
-        return Event("items", item, deleted=item["deleted"], version=item["revision"], time=item["updated"])
+        revision = item["revision"]  # as `ref`, it comes back with the next write
+        return Event("items", item, deleted=item["deleted"], version=revision, time=item["updated"], ref=revision)
 
     def get(self, path: str) -> Any:
         status, body = self.call("GET", path)
@@ -65,7 +67,7 @@ class Stockroom(Connector):
     def call(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
         """Raises Unavailable unless the response is about the one item that was asked for."""
         try:
-            response = self.pool.request(method, self.settings.url + path, json=body)
+            response = self.pool.request(method, self.settings.url + path, body=None if body is None else to_json(body))
         except urllib3.exceptions.HTTPError as error:
             raise Unavailable(f"Cannot reach the stockroom: {error}") from error
         if response.status == 401:
@@ -76,7 +78,7 @@ class Stockroom(Connector):
 
     @cached_property
     def pool(self) -> urllib3.PoolManager:
-        headers = {"authorization": f"Bearer {self.settings.token}"}
+        headers = {"authorization": f"Bearer {self.settings.token}", "content-type": "application/json"}
         return urllib3.PoolManager(headers=headers, timeout=self.settings.timeout, retries=False)
 
     def close(self) -> None:

@@ -77,10 +77,12 @@ class StockroomServer(ThreadingHTTPServer):
         if (fields.get("stock") or 0) < 0:
             return 422, {"error": "The stock must not be negative."}
         if method == "PATCH":
-            if item and any(item.get(name) != value for name, value in body.get("expect", {}).items()):
+            if item and body.get("if_revision") not in (None, item["revision"]):
                 return 409, item
             if not item or item["deleted"]:
                 return 404, {"error": "There is no such item."}
+        elif fields.pop("sku", None) != sku:
+            return 422, {"error": "A new item needs its `sku`."}
         return 200, self.save(sku, **fields)
 
 
@@ -110,6 +112,6 @@ class Handler(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     server = StockroomServer(int(sys.argv[1]) if len(sys.argv) > 1 else 8100)
-    server.save("A-1", name="Kettle", stock=5)
+    server.save("A-1", name="Kettle", stock=5, price="24.50")
     print(f"The stockroom is at {server.url}", flush=True)
     server.serve_forever()

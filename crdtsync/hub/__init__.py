@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from crdtsync.hub.kit.catalogue import Catalogue, Column, ForeignKey, TableDefinition
     from crdtsync.hub.kit.connector_faults import ConnectorBug
     from crdtsync.hub.kit.identities import Identity, Mark
+    from crdtsync.hub.kit.jsontext import to_json
     from crdtsync.hub.kit.units import Seconds
     from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
     from crdtsync.hub.merge.policies import Candidate
@@ -54,6 +55,7 @@ _MODULES = {
     ),
     "kit.connector_faults": ("ConnectorBug",),
     "kit.identities": ("Identity", "Mark"),
+    "kit.jsontext": ("to_json",),
     "merge.policies": ("Candidate",),
     "partitions.layout": ("bucket_of",),
     "store.pieces": ("whole_value",),
@@ -68,7 +70,7 @@ __all__ = [
     "ConnectorBug", "Event", "Field", "Flow", "ForeignKey", "Gap", "Hub", "HubConfig", "Identity", "Mark", "Page",
     "Problem", "Range", "Receipt", "Request", "Result", "Seconds", "System", "Table", "TableDefinition",
     "TransactionRefused", "Transition", "Unavailable", "WholeRow", "Write", "bucket_of", "load", "parse", "run",
-    "whole_value",
+    "to_json", "whole_value",
 ]  # fmt: skip
 
 

@@ -1,15 +1,21 @@
 """docs/guide/connectors.md, followed in an empty folder, and the API reference of the hub and the contracts."""
 
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
+from contextlib import closing
+from datetime import UTC, datetime
+from decimal import Decimal
 
 import pytest
 
 import crdtsync
 from crdtsync import hub
+from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.kit.connector_faults import describe
 from crdtsync.testing import connectors
 from examples.stockroom_server import StockroomServer
 from tests.system.integration.waiting import until
@@ -31,6 +37,53 @@ def test_the_page_shows_the_example():
     assert (ROOT / "examples/stockroom.py").read_text() == CONNECTOR
 
 
+@pytest.mark.parametrize(
+    ("kind", "theirs", "ours", "written"),
+    [
+        ("decimal", "24.50", Decimal("19.90"), "19.90"),
+        ("decimal", 24.5, Decimal("19.90"), "19.90"),
+        ("datetime", "2026-03-01 09:00:00+00:00", datetime(2027, 1, 1, tzinfo=UTC), "2027-01-01T00:00:00Z"),
+    ],
+)
+def test_a_value_that_json_lacks_replaces_one_in_any_spelling_and_a_new_item_has_its_key(
+    crdtsync_node, kind, theirs, ours, written
+):
+    text = fenced(PAGE, "toml")[0].replace('"decimal"', f'"{kind}"').replace('"stockroom:', '"examples.stockroom:')
+    with StockroomServer() as stockroom:
+        stockroom.save("A-1", name="Kettle", price=theirs)
+        with hub.run(crdtsync_node, hub.parse(text, environment={"STOCKROOM_URL": stockroom.url})):
+            until(lambda: "product:A-1" in crdtsync_node, 40)
+            crdtsync_node.update_many({"product:A-1": {"price": ours}, "product:B-2": {"price": ours}})
+            until(
+                lambda: {item["sku"]: item["price"] for item in stockroom.items()} == {"A-1": written, "B-2": written},
+                40,
+            )
+
+
+def test_a_write_does_not_replace_an_edit_that_the_hub_has_not_seen():
+    with StockroomServer() as stockroom:
+        text = fenced(PAGE, "toml")[0].replace('"stockroom:', '"examples.stockroom:')
+        config = hub.parse(text, environment={"STOCKROOM_URL": stockroom.url})
+        seen = stockroom.save("A-1", name="Kettle")["revision"]
+        stockroom.save("A-1", name="Urn")
+        write = hub.Write("A-1", {"sku": "A-1"}, {"name": "Pot"}, {"name": "Pot"}, ref=seen, known={"name": "Kettle"})
+        with closing(new_connector(config, "stockroom")) as connector:
+            (result,) = connector.write(config.flows[0], [write])
+        assert (result.status, result.event.data["name"]) == ("stale", "Urn")
+
+
+def test_the_record_of_a_write_has_the_key_also_inside_an_object():
+    write = hub.Write("7", {"item": {"id": "7"}}, {"item": {"name": "Pot"}, "stock": 1}, {})
+    assert write.record == {"item": {"id": "7", "name": "Pot"}, "stock": 1}
+
+
+def test_the_error_of_the_standard_encoder_names_the_one_to_use():
+    with pytest.raises(TypeError) as caught:
+        json.dumps({"price": Decimal("1.10")})
+    assert "crdtsync.hub.to_json" in describe(caught.value)
+    assert hub.to_json({"price": Decimal("1.10")}) == b'{"price":"1.10"}'
+
+
 @pytest.mark.slow
 @pytest.mark.long
 def test_the_connector_passes_the_contracts(project):
@@ -50,7 +103,7 @@ with crdtsync.open("data") as node, crdtsync.hub.run(node, "hub.toml"), crdtsync
     sys.stdin.read()
 """
     with StockroomServer() as stockroom:
-        stockroom.save("A-1", name="Kettle", stock=5)
+        stockroom.save("A-1", name="Kettle", stock=5, price="24.50")
         place = {
             "cwd": project,
             "text": True,
@@ -63,11 +116,13 @@ with crdtsync.open("data") as node, crdtsync.hub.run(node, "hub.toml"), crdtsync
             subprocess.Popen([sys.executable, "-c", program], **pipes, **place) as process,
             crdtsync.connect(process.stdout.readline().strip()) as client,
         ):
-            until(lambda: client.get("product:A-1") == {"title": "Kettle", "quantity": 5}, 40)
+            until(
+                lambda: client.get("product:A-1") == {"title": "Kettle", "quantity": 5, "price": Decimal("24.50")}, 40
+            )
             client.map("product:A-1")["quantity"] = 4
             until(lambda: stockroom.items()[0]["stock"] == 4, 40)
             stockroom.save("A-1", name="Urn")
-            until(lambda: client.get("product:A-1") == {"title": "Urn", "quantity": 4}, 40)
+            until(lambda: client.get("product:A-1") == {"title": "Urn", "quantity": 4, "price": Decimal("24.50")}, 40)
         assert process.returncode == 0
 
 

@@ -17,19 +17,20 @@ TYPES = {
     "serial": Column("", "integer", size=8, nullable=False, generated=True),
     "integer": Column("", "integer", size=8),
     "decimal": Column("", "decimal"),
+    "float": Column("", "float", size=8),
     "boolean": Column("", "boolean"),
     "text": Column("", "text"),
+    "date": Column("", "date"),
     "datetime": Column("", "datetime", has_zone=True),
+    "json": Column("", "json"),
 }
 DECLARATION = re.compile(
-    r"(?P<type>serial|integer|boolean|datetime|text(?:\((?P<length>[1-9]\d*)\))?"
+    r"(?P<type>serial|integer|float|boolean|datetime|date|json|text(?:\((?P<length>[1-9]\d*)\))?"
     r"|decimal\((?P<digits>[1-9]\d*), ?(?P<scale>\d+)\))"
     r"(?P<required> not null)?(?P<unique> unique)?(?: default (?P<default>-?\d+(?:\.\d+)?|true|false|'[\w -]*'))?"
 )
-FORM = (
-    "Write serial, integer, decimal(18, 3), text, text(100), boolean or datetime, "
-    "and then any of `not null`, `unique` and `default VALUE`, in this order."
-)
+TYPE_NAMES = "The types are serial, integer, decimal(18, 3), float, text, text(100), boolean, date, datetime and json."
+FORM = f"Write a type, and then any of `not null`, `unique` and `default VALUE`, in this order. {TYPE_NAMES}"
 
 
 def declared_table(flow: Flow) -> TableDefinition:

@@ -10,6 +10,7 @@ from crdtsync.hub.spec import Group, HubConfig, Keys
 
 EVERY_ENTITY = "*"  # that has no other flow in the system
 DEFAULT_SCHEMA = ".*"  # the pattern for its tables, since "*" matches those of all schemas
+DATABASES = ("postgres", "mysql", "sqlite")  # types of systems
 ENTITY_DEFAULTS = ("resource", "key")  # keys of an entity that stand in for those that its flows leave out
 
 
@@ -52,7 +53,11 @@ def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:
     if table.get("entity") == EVERY_ENTITY:
         neighbours = [each for each in tables if isinstance(each, dict) and each.get("system") == table.get("system")]
         taken = [name for each in neighbours for name in _named_entities(each)]
-        names = [name for name in config.entities if name not in taken]
+        # Nothing is read into a derived entity, and no system has a table like which its own could be made.
+        takes_derived = table.get("direction") == "out" and not table.get("table_like")
+        names = [
+            name for name, each in config.entities.items() if name not in taken and (takes_derived or not each.sql)
+        ]
     return [{**table, "entity": name} for name in names]
 
 
@@ -71,4 +76,7 @@ def _with_defaults(config: HubConfig, table: Any, index: int) -> Any:
             table[key] = value
             if line := config.lines.get(("entities", name, key)):
                 config.lines["flows", index, key] = line
+    system = config.systems.get(str(table.get("system")))
+    if config.entities[name].sql and system is not None and system.type in DATABASES:
+        table.setdefault("resource", name)
     return table

@@ -6,10 +6,12 @@ import re
 
 from crdtsync.hub.spec import Keys
 
+KEYS_MAX = 16  # of a path that gets a line.  A longer one has that of its beginning
 PART = r"""(?:[\w-]+|"[^"]*"|'[^']*')"""
 DOTTED = rf"{PART}(?:\s*\.\s*{PART})*"
 HEADER = re.compile(rf"\s*(\[\[?)\s*({DOTTED})\s*\]\]?\s*(?:#.*)?")
 ASSIGNMENT = re.compile(rf"\s*({DOTTED})\s*=")
+BRACKET_OR_TEXT = re.compile(r"""[\[\]{}]|#.*|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'""")
 MULTI_LINE = re.compile(r"[^=\n]*=\s*(\"{3}|'{3})(\r?\n)?(.*?)\1", re.DOTALL)
 
 
@@ -39,7 +41,7 @@ def key_lines(text: str) -> dict[Keys, int]:
             keys = (*array, counts[array])
         else:
             continue
-        for length in range(1, len(keys) + 1):
+        for length in range(1, min(len(keys), KEYS_MAX) + 1):
             lines.setdefault(keys[:length], number)
     return lines
 
@@ -52,6 +54,16 @@ def string_lines(text: str, keys: Keys, lines: dict[Keys, int]) -> dict[Keys, in
         return {}
     first += bool(found[2])  # TOML drops a line break right after the quotes
     return {(*keys, number + 1): first + number for number in range(found[3].count("\n") + 1)}
+
+
+def deepest_line(text: str) -> int:
+    """The line at which the most brackets are open, for a document that is nested too deeply to be parsed."""
+    depth, deepest, at = 0, 0, 0
+    for token in BRACKET_OR_TEXT.finditer(text):
+        depth += (token[0] in ("[", "{")) - (token[0] in ("]", "}"))
+        if depth > deepest:
+            deepest, at = depth, token.start()
+    return text.count("\n", 0, at) + 1
 
 
 def _parts(dotted: str) -> list[str]:

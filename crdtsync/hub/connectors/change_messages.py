@@ -2,24 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
 from crdtsync.hub.connector import Event, Transition, Write
+from crdtsync.hub.kit.jsontext import with_key
 from crdtsync.hub.spec import Flow
 from crdtsync.version import __version__
 
 DEBEZIUM_OPERATIONS = {"create": "c", "update": "u", "delete": "d", "snapshot": "r"}
-
-
-def with_key(key: Mapping[str, Any], data: Mapping[str, Any]) -> dict[str, Any]:
-    """A key and fields, both in the system's shape, as one object."""
-    merged = {**key, **data}
-    for name, value in key.items():
-        if isinstance(value, dict) and isinstance(data.get(name), dict):
-            merged[name] = with_key(value, data[name])
-    return merged
 
 
 def operation(write: Write, transition: Transition) -> str:
@@ -31,7 +22,7 @@ def body(write: Write, transition: Transition) -> dict[str, Any]:
         "op": operation(write, transition),
         "key": write.key_data,
         "old": None if transition.before is None else with_key(write.key_data, transition.before),
-        "new": None if write.deleted else with_key(write.key_data, write.data),
+        "new": None if write.deleted else write.record,
         "system": transition.system or None,
         "transaction": transition.transaction or None,
     }

@@ -112,7 +112,7 @@ class Deriver:
                 derivation.write(step)
             is_busy = derivation.view.has_due()
             if not is_busy:
-                if derivation.has_new_query:
+                if derivation.has_new_query and not derivation.view.held_by:
                     self._store_query(derivation)
                 self._current_at = derivation.read_at
                 self._worker.context.progress.derived.advance(self._entity, self._current_at)

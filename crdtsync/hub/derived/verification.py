@@ -70,6 +70,9 @@ class Verification:
                         missed, last = partitioned.compare(feed, last)
                         repaired += missed
                     yield
+        for differing in view.inner_steps_again():
+            repaired += differing
+            yield
         for keys in stored_keys(self._store, derivation.entity):
             view.adopt(keys, due=False)
             yield

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from crdtsync.hub.config.checks import connector_can
-from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.config.derived import sources_of
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.core.signals import Progress
 from crdtsync.hub.store import state
@@ -43,8 +43,7 @@ def completeness(pipeline: Pipeline, progress: Progress, source: str) -> Iterato
 
 def _sources(pipeline: Pipeline, entity: str) -> list[str]:
     """All that it builds on, each after its own.  Those with partitions are awaited by their outlets."""
-    spec, entities = pipeline.config.entities[entity], pipeline.config.entities
-    direct = [name for name in definition_of(spec).columns if name in entities] if spec.sql else []
+    direct = [name for name in sources_of(pipeline.config, entity) if name in pipeline.config.entities]
     return list(dict.fromkeys(each for source in direct for each in (*_sources(pipeline, source), source)))
 
 

@@ -52,6 +52,8 @@ def describe(error: BaseException) -> str:
     if frames:
         frame, line = (own or frames)[-1]
         text += f" at {frame.f_code.co_filename}:{line} in {frame.f_code.co_name}"
+    if isinstance(error, TypeError) and str(error).endswith("is not JSON serializable"):
+        return f"{text}: {error}. Encode a record's values with crdtsync.hub.to_json."
     return f"{text}: {error}" if str(error) else text
 
 

@@ -14,18 +14,38 @@ import msgspec
 from crdtsync.hub.kit.json_null import JsonText, as_none, parsed
 
 MISSING: Any = object()  # a field that was not sent
+DEPTH_MAX = 450  # of an expression's tree.  Evaluating a level takes two of Python's 1,000 frames
 FUNCTION = re.compile(r"[\w.]+:\w+")
 
 
 def _compile(expression: str) -> Any:
     try:
-        return jmespath.compile(expression)
+        compiled = jmespath.compile(expression)
+    except RecursionError:
+        raise _too_deep(expression) from None
     except jmespath.exceptions.JMESPathError as error:
         reason = str(error).splitlines()[0].split(", for expression")[0]
         raise ValueError(
             f"{expression!r} is not a JMESPath expression ({reason}). Write a name with spaces or dashes in "
             "double quotes, text in single quotes and a number in backticks."
         ) from None
+    if len(expression) > DEPTH_MAX and _depth(compiled.parsed) > DEPTH_MAX:  # it would fail for every record
+        raise _too_deep(expression)
+    return compiled
+
+
+def _depth(tree: Any) -> int:
+    depth, level = 0, [tree]
+    while level:
+        depth, level = depth + 1, [child for node in level for child in node["children"] if isinstance(child, dict)]
+    return depth
+
+
+def _too_deep(expression: str) -> ValueError:
+    return ValueError(
+        f"The expression that begins with {expression[:40]!r} is nested too deeply, or has too many operators. "
+        "Simplify it. To test for one of many values, write: contains(['a', 'b'], field)"
+    )
 
 
 def plain_path(expression: str) -> tuple[str, ...] | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any
 
@@ -28,5 +28,19 @@ def loads(text: bytes | str) -> Any:
         raise ValueError("the exponent of a number is too large") from None
 
 
+def to_json(value: Any) -> bytes:
+    """Encode any value of a record.  Decimals and UUIDs become text, dates and times ISO 8601, and bytes base64."""
+    return dumps(value)
+
+
 # Decimals and UUIDs become strings, dates and times ISO 8601, bytes base64.
 dumps: Callable[[Any], bytes] = msgspec.json.Encoder().encode
+
+
+def with_key(key: Mapping[str, Any], data: Mapping[str, Any]) -> dict[str, Any]:
+    """A key and fields, both in the system's shape, as one object."""
+    merged = {**key, **data}
+    for name, value in key.items():
+        if isinstance(value, dict) and isinstance(data.get(name), dict):
+            merged[name] = with_key(value, data[name])
+    return merged

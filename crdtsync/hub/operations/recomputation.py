@@ -17,7 +17,7 @@ from crdtsync.hub.operations.partitions import partition_state
 from crdtsync.hub.operations.sides import Difference
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
-from crdtsync.hub.spec import Entity
+from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
 from crdtsync.query.views.view import Step, View
 
@@ -27,11 +27,12 @@ Differences = dict[str, list[Difference]]  # by key
 class Recomputation:
     """It leaves out the records that the hub writes meanwhile.  `read` counts the result's rows so far."""
 
-    def __init__(self, store: State, entity: Entity) -> None:
+    def __init__(self, store: State, config: HubConfig, name: str) -> None:
+        entity = config.entities[name]
         self._store, self._entity, self._fields = store, entity.name, Fields(entity, None, store)
         self._own = Source(store, entity.name)
         self._rewritten: set[str] = set()
-        self._view = View(definition_of(entity))
+        self._view = View(definition_of(config, name))
         self.read = 0
 
     def close(self) -> None:

@@ -144,7 +144,7 @@ class Reconciler:
         from crdtsync.hub.operations.recomputation import Recomputation  # which loads the query's modules
 
         outcome, repairable = Outcome(entity.name, entity.name, "its query", self._limit), 0
-        with closing(Recomputation(self._store, entity)) as recomputation:
+        with closing(Recomputation(self._store, self._config, entity.name)) as recomputation:
             for found in recomputation.differences():
                 for key, differences in found.items():
                     outcome.add(key, differences)

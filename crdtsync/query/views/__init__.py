@@ -1,14 +1,24 @@
 """Keeps the result of a query current, by running it again only for the part that a change can affect.
 
-The first table of the query is its *root*. Those columns of the result's key that come from the root divide the root's
-rows, and the result, into *partitions*. Every other table is *linked* towards the root by equal columns. So a changed
-row affects the partitions that its links lead to, before and after the change.
+A query is computed in one or more *stages*, each of which is a `select`. The first table of a stage is its *root*. Some
+expressions over the root divide its rows, and the stage's result, into *partitions*. Every other table is *linked*
+towards the root by equal columns. So a changed row affects the partitions that its links lead to, before and after the
+change.
 
-    lineage       which columns a query reads, and how its tables are linked
-    definition    checks a query, and writes the queries that keep it current
-    workspace     a private copy of those columns
+What does not fit that form, such as a grouped subquery, is a stage of its own. Its result is a table of later stages,
+in which its changed rows are changes like any other. The last stage gives the result of the query.
+
+    names         gives each column of a query its table
+    trees         searches and rewrites the syntax tree
+    staging       divides a query into stages, or refuses it
+    totals        the stages of aggregates without `group by`
+    lineage       which columns a stage reads, and how its tables are linked
+    stage         the statements that keep one stage current
+    definition    a checked query, with its stages
+    workspace     a private copy of the columns that they read
     partitions    the partition of each row, and which partitions are due
-    view          takes the changes, and computes what is due
+    computation   finds the partitions of one stage that a change affects, and computes them
+    view          takes the changes, and passes them through the stages
 
 Nothing here reads a store: the caller passes the changed records in. The hub's derived entities are built on it.
 """

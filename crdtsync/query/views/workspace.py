@@ -38,7 +38,7 @@ class Workspace:
         connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)
         connection.set_progress_handler(is_stopping, INSTRUCTIONS)
         self._callbacks = Callbacks(connection)
-        self.tables = {name: Table.create(connection, f"t{at}") for at, name in enumerate(definition.columns)}
+        self.tables = {name: Table.create(connection, f"t{at}") for at, name in enumerate(definition.copied)}
         for name, table in self.tables.items():
             table.set_indexes(definition.indexes(name))
         connection.execute(DIGESTS)  # of the rows, by their table's name and their key
@@ -50,7 +50,7 @@ class Workspace:
         execute, listed = self.connection.execute, "name = ? and key in (select value from json_each(?))"
         query = f"select json_group_object(key, digest) from digests where {listed}"
         before = json.loads(execute(query, [name, json.dumps(list(records))]).fetchone()[0])
-        digests = {key: _digest(values) for key, values in records.items() if values is not None}
+        digests = {key: digest_of(values) for key, values in records.items() if values is not None}
         if new := {key: digest for key, digest in digests.items() if digest != before.get(key)}:
             execute("insert or replace into digests select ?, key, value from json_each(?)", [name, json.dumps(new)])
         if gone := [key for key in before if key not in digests]:
@@ -107,5 +107,6 @@ class Workspace:
         return rows
 
 
-def _digest(values: dict[str, Any]) -> str:
+def digest_of(values: dict[str, Any]) -> str:
+    """Return a text that changes with a row's values."""
     return xxh3_128_hexdigest(repr(list(values.values())).encode(errors="backslashreplace"))

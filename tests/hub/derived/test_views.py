@@ -103,7 +103,11 @@ def test_no_statement_reads_a_whole_table(name):
         for table, key, values in (random_change(chance) for _ in range(100)):
             if table in view.definition.columns:
                 view.apply(table, {key: values})
-        for statement in (view.definition.rows, view.definition.placement, *view.definition.reach.values()):
+        for statement in (
+            view.definition.last.rows,
+            view.definition.last.placement,
+            *view.definition.last.reach.values(),
+        ):
             plan, parameters = view._workspace.bound(statement, [])
             steps = view._workspace.connection.execute(f"explain query plan {plan.sql}", parameters).fetchall()
             scanned = {plan.names.get(detail.split()[1]) for *_, detail in steps if detail.startswith("SCAN")}

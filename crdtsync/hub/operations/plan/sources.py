@@ -7,7 +7,7 @@ from contextlib import closing
 from graphlib import TopologicalSorter
 from itertools import chain
 
-from crdtsync.hub.config.derived import definition_of, fingerprint
+from crdtsync.hub.config.derived import fingerprint, sources_of
 from crdtsync.hub.connector import Event
 from crdtsync.hub.core.pages import Origin, chunks
 from crdtsync.hub.core.pipeline import Pipeline
@@ -161,7 +161,9 @@ def _all_keys(store: state.State, entity: str) -> Iterator[str]:
 
 def compute_derived(pipeline: Pipeline) -> None:
     """Each entity with `sql`, after those that it reads.  Raises QueryError."""
-    derived = {name: definition_of(entity).columns for name, entity in pipeline.config.entities.items() if entity.sql}
+    derived = {
+        name: sources_of(pipeline.config, name) for name, entity in pipeline.config.entities.items() if entity.sql
+    }
     for name in filter(derived.__contains__, TopologicalSorter(derived).static_order()):
         with closing(Derivation(pipeline, None, name, lambda: False)) as derivation:
             query = fingerprint(pipeline.config.entities[name])
