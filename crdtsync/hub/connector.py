@@ -40,6 +40,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.kit.identities import Identity, Mark
+from crdtsync.hub.kit.jsontext import with_key
 from crdtsync.hub.kit.triggers import Triggers
 from crdtsync.hub.kit.whole_rows import CascadedRows, WholeRow
 from crdtsync.hub.spec import Flow, System, Table
@@ -220,7 +221,7 @@ class Write:
     key: str
     key_data: dict[str, Any]  # the key in the system's shape, such as {"sku": "A-1"}.  Its values are text
     data: dict[str, Any]  # all mapped fields in the system's shape, without the key; empty for a deletion
-    changed: dict[str, Any]  # the part of `data` that the system lacks.  Update only this; create from `data`
+    changed: dict[str, Any]  # the part of `data` that the system lacks.  Update only this; create from `record`
     deleted: bool = False
     erase: bool = False  # a deletion that must also remove any history of the record
     ref: Any = None  # None: look the record up by its key, and create it if it is absent and `Flow.creates` is set
@@ -240,6 +241,13 @@ class Write:
     # a hint: if there is a row, the write has to end as it would without it.
     is_new: bool = False
     wants_event: bool = True  # False: if it inserts the row, its result needs no event, since the echo will show it
+
+    @property
+    def record(self) -> dict[str, Any]:
+        """The key and all mapped fields as one object, from which to create a missing record."""
+        if self.data.keys().isdisjoint(self.key_data):
+            return self.key_data | self.data
+        return with_key(self.key_data, self.data)
 
 
 @dataclass(slots=True)

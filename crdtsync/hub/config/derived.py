@@ -2,31 +2,51 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING
 
 from crdtsync.errors import QueryError
-from crdtsync.hub.spec import QUERY, Entity, Field, Findings, HubConfig
+from crdtsync.hub.config.ids import column_of
+from crdtsync.hub.spec import QUERY, Entity, Field, Findings, Flow, HubConfig
 from crdtsync.hub.store import state
 
 if TYPE_CHECKING:
     from crdtsync.query.views.definition import Definition
 
 FOR_EDITED = ("schema", "rules", "ids", "match")  # keys of an entity that concern what systems send
+NO_KEY = (
+    "Add `key`: the column of the query that identifies a record, or a list. "
+    """For a single record of totals, begin with `select 'all' as id`, and write key = "id"."""
+)
 
 
-def definition_of(entity: Entity) -> Definition:
+def definition_of(config: HubConfig, name: str) -> Definition:
     """Raises QueryError."""
-    from crdtsync.query.views.definition import Definition
+    file = config.whole
+    return definition_with(file.entities[name], {each: each for each in file.entities}, file.flows)
 
-    return Definition(entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key)
+
+def definition_with(entity: Entity, table_names: Mapping[str, str], flows: Iterable[Flow]) -> Definition:
+    """The same for a reader of the hub's state, which has no file."""
+    from crdtsync.query.views.definition import Definition
+    from crdtsync.query.views.names import Schema
+
+    keys = {flow.entity: column_of(flow.key_paths[0]) for flow in flows if flow.inbound and len(flow.key_paths) == 1}
+    return Definition(
+        entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key, Schema(table_names, keys)
+    )
+
+
+def sources_of(config: HubConfig, name: str) -> dict[str, list[str]]:
+    """The entities that an entity's query reads, if it has one, each with those fields."""
+    columns = definition_of(config, name).columns if config.whole.entities[name].sql else {}
+    return {table: list(names) for table, names in columns.items()}
 
 
 def partitioned_sources(file: HubConfig, name: str) -> list[str]:
     """The entities with partitions that an entity's query reads, if it has one."""
-    entity = file.entities[name]
-    tables = definition_of(entity).columns if entity.sql else ()
-    return [table for table in tables if file.entities[table].is_partitioned]
+    return [table for table in sources_of(file, name) if file.entities[table].is_partitioned]
 
 
 def held_systems(file: HubConfig, name: str) -> list[str]:
@@ -49,12 +69,14 @@ def verified_as(entity: Entity) -> str:
 def problems(config: HubConfig) -> Findings:
     """(keys, message) for every mistake."""
     sources: dict[str, set[str]] = {}
+    if not any(entity.sql for entity in config.entities.values()) or not all(map(_has_valid_key, config.flows)):
+        return
     for name, entity in config.entities.items():
         if not entity.sql:
             continue
         yield from _settings(config, entity)
         if not entity.key:
-            yield ("entities", name, "sql"), "Add `key`: the column of the query that identifies a record, or a list."
+            yield ("entities", name, "sql"), NO_KEY
             continue
         try:
             sources[name] = _checked_sources(config, entity)
@@ -64,6 +86,16 @@ def problems(config: HubConfig) -> Findings:
     for name in sources:
         if _depends_on_itself(name, sources):
             yield ("entities", name, "sql"), f"{name} is derived from itself, directly or through other entities."
+
+
+def _has_valid_key(flow: Flow) -> bool:
+    """The flow's own check reports one that is not.  Until then, the columns of its entity are unknown."""
+    try:
+        for path in flow.key_paths:
+            column_of(path)
+    except ValueError:
+        return False
+    return True
 
 
 def _settings(config: HubConfig, entity: Entity) -> Findings:
@@ -87,11 +119,11 @@ def _checked_sources(config: HubConfig, entity: Entity) -> set[str]:
     from crdtsync.query.tokens import error_at
     from crdtsync.query.views.view import View
 
-    definition = definition_of(entity)
-    for use in definition.uses:
-        if use.table not in config.entities:
+    definition = definition_of(config, entity.name)
+    for table, at in definition.tables.items():
+        if table not in config.entities:
             hint = f"The entities are {', '.join(config.entities)}."
-            raise error_at(entity.sql, use.source.at, f"{use.table!r} is not an entity of this file", hint)
+            raise error_at(entity.sql, at, f"{table!r} is not an entity of this file", hint)
     for table, columns in definition.columns.items():
         personal = {name.lower() for name, field in config.entities[table].fields.items() if field.pii}
         for name, column in columns.items():

@@ -20,8 +20,8 @@ from crdtsync.errors import ConfigError
 from crdtsync.hub.config import keyless, shorthands, stock
 from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.checks import problems
-from crdtsync.hub.config.flow_groups import EVERY_ENTITY, expand_flows
-from crdtsync.hub.config.toml_lines import key_lines, string_lines
+from crdtsync.hub.config.flow_groups import DATABASES, EVERY_ENTITY, expand_flows
+from crdtsync.hub.config.toml_lines import deepest_line, key_lines, string_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.kit.units import Seconds
@@ -57,7 +57,10 @@ FILLED_IN = (
     "own_keys",
     "restriction",
 )
-DATABASES = ("postgres", "mysql", "sqlite")
+DEPTH_MAX = 100  # of tables and lists
+TOO_DEEP = (
+    f"Tables or lists are nested more than {DEPTH_MAX} deep. Remove the brackets or dotted keys that are too many."
+)
 SECRET_LENGTH_MIN = 4  # redacting anything shorter would garble messages
 
 
@@ -93,6 +96,8 @@ def _parse(written: Written, path: Path, additions: Sequence[Addition]) -> HubCo
     except tomllib.TOMLDecodeError as error:
         line = re.search(r"at line (\d+)", str(error))
         raise _error(f"{path}:{line[1] if line else len(text.splitlines())}: Not valid TOML: {error}.") from None
+    except RecursionError:
+        raise _error(f"{path}:{deepest_line(text)}: {TOO_DEEP}") from None
     config = HubConfig(Settings(), {}, {}, [], path, key_lines(text), written=written)
     if ":" in text and str(config.folder) not in sys.path:
         sys.path.append(str(config.folder))  # for "module:function"; last, so that it hides no installed module
@@ -168,6 +173,8 @@ class _Reader:
 
     def expand(self, value: Any, keys: Keys) -> Any:
         """Replace `${NAME}` and `${NAME:-default}`, and note the secrets.  `$${NAME}` stays as `${NAME}`."""
+        if len(keys) > DEPTH_MAX:
+            raise self.fail(keys, TOO_DEEP)
         if isinstance(value, dict):
             return {key: self.expand(item, (*keys, key)) for key, item in value.items()}
         if isinstance(value, list):

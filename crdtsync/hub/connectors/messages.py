@@ -55,9 +55,7 @@ MILLISECONDS_FROM = 1e11  # as seconds this would be the year 5138
 
 def record_of(write: Write) -> dict[str, Any]:
     """The key and the fields of a write as one object."""
-    if write.data.keys().isdisjoint(write.key_data):
-        return write.key_data | write.data
-    return change_messages.with_key(write.key_data, write.data)
+    return write.record
 
 
 def content_of(write: Write) -> dict[str, Any]:

@@ -30,7 +30,7 @@ class Derivation:
     def __init__(
         self, pipeline: Pipeline, exchange: Exchange | None, entity: str, is_stopping: Callable[[], bool]
     ) -> None:
-        definition = definition_of(pipeline.config.entities[entity])
+        definition = definition_of(pipeline.config, entity)
         self.pipeline, self.entity, self._is_stopping = pipeline, entity, is_stopping
         whole = {table: names for table, names in definition.columns.items() if table in pipeline.config.entities}
         self.sources = [source_for(pipeline.config, pipeline.state, entity, *each) for each in whole.items()]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -11,6 +12,9 @@ from itertools import chain
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
 from crdtsync.hub.config.checks import keys_of, new_connector, without_listener
+from crdtsync.hub.config.columns import TYPE_NAMES
+from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.config.ids import holds_rows
 from crdtsync.hub.config.partitions import related_tables
 from crdtsync.hub.config.risks import risks
 from crdtsync.hub.connector import Connector, Problem, Unavailable
@@ -87,10 +91,23 @@ def check_system(
         yield finding("ok", config.where(*keys_of(config, name, Problem(text, flow))), name, config.redact(text))
     for problem in problems:
         where = config.where(*keys_of(config, name, problem))
-        yield finding("warning" if problem.warning else "error", where, name, config.redact(problem.message))
+        message = config.redact(f"{problem.message} {_table_advice(config, problem)}")
+        yield finding("warning" if problem.warning else "error", where, name, message)
     if all(problem.warning for problem in problems):
         outcome = "passed its checks" if connect else "has valid settings; no connection was made"
         yield finding("ok", config.where("systems", name), name, f"{config.systems[name].type} {outcome}.")
+
+
+def _table_advice(config: HubConfig, problem: Problem) -> str:
+    """A derived entity has no table in any source, so the hub can create one only from the flow's own columns."""
+    flow = problem.flow
+    if flow is None or problem.key != "resource" or flow.create_table or not config.entities[flow.entity].sql:
+        return ""
+    columns = ", ".join(
+        f'{json.dumps(name)} = "TYPE"' for name in flow.map.values() or definition_of(config, flow.entity).outputs
+    )
+    advice = f"To have the hub create the table, add create_table = {{ {columns} }} to the flow. {TYPE_NAMES}"
+    return advice if holds_rows(config, flow) else ""
 
 
 def finding(level: str, where: str, system: str, message: str) -> Row:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from crdtsync import errors
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
-from crdtsync.hub.config.derived import definition_of
+from crdtsync.hub.config.derived import definition_with
 from crdtsync.hub.links.edit import ACCUMULATING, EXISTS
 from crdtsync.hub.merge.candidates import Editor, candidates_of
 from crdtsync.hub.merge.policies import RESOLUTION, Candidate
@@ -20,7 +20,7 @@ from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.spec import QUERY, STORE, Entity, Field, location_field
+from crdtsync.hub.spec import QUERY, STORE, Field, location_field
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import LinkInfo, State
 
@@ -64,7 +64,7 @@ def why(store: State, name: str) -> Row:
     if hub.entities[entity].sql:
         source, time = (source, time) if merged.erased else (QUERY, merged.time)
         fields = [row | {"policy": "derived", "source": source, "time": instant(time)} for row in fields]
-        derivation = {"derived_from": derived_from(store, hub.entities[entity], key, hub.partitions)}
+        derivation = {"derived_from": derived_from(store, hub, entity, key)}
     return derivation | {
         "entity": entity, "key": key, "state": "erased" if merged.erased else "exists" if merged.exists else "deleted",
         "source": source, "time": instant(time), "changed": instant(merged.time), "correlation": merged.correlation,
@@ -111,17 +111,22 @@ def locate(work: Work, hub: Description, name: str) -> Record:
     return found[0]
 
 
-def derived_from(store: State, entity: Entity, key: str, partitioned: Container[str]) -> list[Row]:
+def derived_from(store: State, hub: Description, entity: str, key: str) -> list[Row]:
     """For each place at which the query names a table: `entity`, the first `keys`, whether there are `more`, `error`.
 
     These are the records that its joins lead to now, including those that a further condition leaves out.  A
-    query covers one bucket, so it cannot follow a join through a `partitioned` entity.
+    query covers one bucket, so it cannot follow a join through an entity with partitions, and only the hub has the
+    results of a query's earlier stages.
     """
-    definition, found = definition_of(entity), []
+    names = {name: name for name in (*hub.entities, *hub.partitions)}
+    definition, found = definition_with(hub.entities[entity], names, [*hub.flows, *hub.partitioned_flows]), []
     parts = definition.partition_parts(key)
-    for use in definition.uses if parts else ():
-        keys, problem = [], ""
-        if divided := [each.table for each in (*use.path(), definition.root) if each.table in partitioned]:
+    uses = (use for stage in reversed(definition.stages) for use in stage.uses if use.table in definition.tables)
+    for use in uses if parts else ():
+        keys, problem, between = [], "", definition.tables_between(use)
+        if use not in definition.last.uses or not set(between) <= definition.tables.keys():
+            problem = "Its records are not listed, since the query reads them through a subquery, a window or a total."
+        elif divided := [table for table in between if table in hub.partitions]:
             problem = f"Its records are not listed, since {divided[0]} has partitions."
         else:
             try:
