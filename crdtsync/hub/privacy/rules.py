@@ -219,5 +219,5 @@ def _region_of(system: System) -> str:
 
 def _sources_of(config: HubConfig, entity: str) -> list[str]:
     with suppress(QueryError):  # `config/derived.py` reports it
-        return [name for name in definition_of(config.entities[entity]).columns if name in config.entities]
+        return [name for name in definition_of(config, entity).columns if name in config.entities]
     return []
