@@ -105,10 +105,10 @@ class Queries:
         """Return the buckets and key prefixes that a query reads. Raises QueryError, Denied."""
         try:
             check_query(request.text, request.parameters, request.timeout)
-            selections = self._started().selections(request)
+            prefixes = self._started().prefixes(request)
         except CrdtsyncError as error:
             raise self._refused(error) from error.__cause__
-        return [(each.bucket, prefix.encode()) for each in selections for prefix in each.prefixes]
+        return [(bucket, prefix.encode()) for bucket, prefix in prefixes]
 
     def poll(self, request: Request, seen: Seen) -> Update:
         """Return the result of a query if it differs from the one seen."""

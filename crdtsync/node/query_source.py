@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
@@ -14,6 +15,7 @@ from crdtsync.errors import InvalidToken, TokenTooOld
 from crdtsync.kernels import maps_read
 from crdtsync.node.bucket import Bucket
 from crdtsync.query.feed import FeedLost, Page, Position
+from crdtsync.rows.keys import NAME_MAX
 from crdtsync.rows.txn import SLICE
 from crdtsync.storage.feed.changes import LogScan
 
@@ -58,6 +60,16 @@ class QuerySource:
                 else:
                     page.absent.append(key)
         return page
+
+    def register(self, bucket: str, key: str) -> Any:
+        """Return the value of a register, or None. There is none under a key that is too long."""
+        if len(key.encode()) > NAME_MAX:
+            return None
+        return Bucket(self._local, bucket, self._queries).lwwregister(key).value
+
+    def keys(self, bucket: str, prefix: str, after: str) -> Iterator[str]:
+        """Yield the keys with this prefix after the key `after`, in order."""
+        return Bucket(self._local, bucket, self._queries).keys(prefix, after)
 
     def fingerprint(self) -> str:
         """Return the store's id and a token of all that it holds."""

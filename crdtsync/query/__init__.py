@@ -5,9 +5,12 @@ the tables that queries name into a SQLite database, the *index*, and keeps them
 
     values, decimals, types      values as SQLite's cells, and back
     tables, database             the copies of records in SQLite
-    feed                         keeps tables in step with a store
+    descriptions, relations      what the hub says about a database's table, and how a query then sees it
+    catalogue                    which tables there are, and what a name stands for
+    feed                         keeps tables in step with a store; `bare_keys` adds the records without fields
     tokens, parser, syntax       the text of a query as a tree, with `expression_parser`
     compiler                     the tree as SQL for SQLite, with `expressions`, `operators`, `functions` and `scopes`
+    personal                     what a query may do with personal data
     parameters, readers          bind and run that SQL within its limits, with `callbacks`
     copies, saved, engine        put these together for a node, and keep the index over a restart
     request, results, live       what callers pass and get, also those of a remote node

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 
 from crdtsync.errors import QueryError
-from crdtsync.query import functions, types, values
+from crdtsync.query import functions, personal, relations, types, values
 from crdtsync.query.decimals import Cell
 from crdtsync.query.expressions import ExpressionCompiler, Heading
 from crdtsync.query.operators import extracted, joined
@@ -34,7 +34,7 @@ from crdtsync.query.syntax import (
     TableName,
     Values,
 )
-from crdtsync.query.tables import Table
+from crdtsync.query.tables import KEY, Table
 from crdtsync.query.tokens import error_at
 from crdtsync.query.types import Kind, Type
 
@@ -56,6 +56,8 @@ class Plan:
     buffers: int  # the number of values that SQLite may have to hold at once
     calls: dict[str, int]  # where the query first calls each function
     names: dict[str, str]  # what the generated names of tables and columns stand for
+    empty: list[int]  # the positions in `statement.tables` of those without records
+    warnings: list[str]
 
 
 def compile_query(
@@ -90,6 +92,8 @@ def compile_query(
         compiler.buffers,
         compiler.calls,
         compiler.names,
+        [at for at, name in enumerate(statement.tables) if name in tables and tables[name].empty],
+        list(compiler.warnings),
     )
 
 
@@ -142,12 +146,15 @@ class _Compiler(ExpressionCompiler):
         lenient: bool,
     ) -> None:
         super().__init__(statement.text, parameters, wide, lenient)
-        self._tables = tables
+        self.warnings: dict[str, None] = {}
+        self._tables, self._named = tables, statement.names
         self._common: dict[CommonTable, _Common] = {}
         self._numbers = count(1)
 
     def column(self, node: Column, scope: Scope) -> Compiled:
-        found = super().column(node, scope)
+        # A query that names `_key` may date from when keys had no columns, which must not hide the names that it means.
+        found = self.stored_column(node, scope) if node.table is None and KEY in self._named else None
+        found = found or super().column(node, scope)
         self.operators.needs_wide = self.operators.needs_wide or Kind.WIDE in found.type.kinds
         return found
 
@@ -169,6 +176,9 @@ class _Compiler(ExpressionCompiler):
             if len(part.outputs) != len(parts[0].outputs):
                 raise self.error(node.at, f"The two sides of `{operator}` have different numbers of columns")
             words += [operator, part.sql]
+        compared = max((at + 2 for at, each in enumerate(select.operators) if each != "union all"), default=0)
+        for node, part in zip(select.parts[:compared], parts, strict=False):
+            self._check_distinct(node.at, [value for _, value in part.outputs], part.scope)
         heading = [
             (name, types.union(part.outputs[at][1].type for part in parts))
             for at, (name, _) in enumerate(parts[0].outputs)
@@ -220,7 +230,11 @@ class _Compiler(ExpressionCompiler):
         if node.where is not None:
             words += ["where", self.condition(node.where, each_row)]
         if node.group:
-            words += ["group by", ", ".join(self._grouping(each, outputs, each_row) for each in node.group)]
+            terms = [self._grouping(each, outputs, each_row) for each in node.group]
+            self._check_distinct(node.group[0].at, [value for _, value in terms], scope)
+            words += ["group by", ", ".join(sql for sql, _ in terms)]
+        if node.distinct:
+            self._check_distinct(node.at, [value for _, value in outputs], scope)
         if node.having is not None:
             words += ["having", self.condition(node.having, scope)]
         starred = [relation for each in node.outputs if isinstance(each, Star) for relation in _starred(each, scope)]
@@ -239,16 +253,16 @@ class _Compiler(ExpressionCompiler):
 
     def _output(self, node: Output | Star, scope: Scope) -> Columns:
         if isinstance(node, Output):
-            return [(node.name, self.expression(node.expression, scope))]
-        relations = _starred(node, scope)
-        if not relations:
+            return [(node.name, self.shown(node.expression, scope))]
+        starred = _starred(node, scope)
+        if not starred:
             raise self.error(node.at, "There is no table for `*`")
-        for relation in relations:
+        for relation in starred:
             if not relation.complete:
                 raise self.too_many_fields(node.at, relation.records)
-        columns = scope.columns if node.table is None else relations[0].columns
+        columns = scope.columns if node.table is None else starred[0].columns
         self.spend(node.at, 100 * len(columns))
-        self.buffers += 0 if all(each.records for each in relations) else len(columns)
+        self.buffers += 0 if all(each.records for each in starred) else len(columns)
         return columns
 
     # -- grouping and ordering
@@ -272,9 +286,17 @@ class _Compiler(ExpressionCompiler):
                     return outputs.index(sql)
         raise self.error(node.at, "A compound query can be ordered only by its own columns", "Give a name or number.")
 
-    def _grouping(self, node: Expression, outputs: Columns, scope: Scope) -> str:
-        position = self._position(node, outputs)
-        return _not_a_position(self.expression(node, scope).sql) if position is None else str(position + 1)
+    def _grouping(self, node: Expression, outputs: Columns, scope: Scope) -> tuple[str, Compiled]:
+        """Return the SQL of a term of `group by`, and its value."""
+        if (position := self._position(node, outputs)) is not None:
+            return str(position + 1), outputs[position][1]
+        value = self.shown(node, scope)
+        return _not_a_position(value.sql), value
+
+    def _check_distinct(self, at: int, terms: list[Compiled], scope: Scope) -> None:
+        """Refuse to tell rows apart by personal data."""
+        if any(personal.is_masked(term.type) for term in terms) and not personal.tells_rows_apart(terms, scope):
+            raise self.error(at, personal.PROBLEM, personal.HINT)
 
     def _ordering(self, ordering: Ordering, parts: list[_Part], heading: Heading) -> str:
         node, suffix = ordering.expression, ordering.direction
@@ -289,6 +311,7 @@ class _Compiler(ExpressionCompiler):
             position = _position_of_name(node, outputs)
         if position is None:
             return f"{_not_a_position(self.operators.sortable(self.expression(node, parts[0].scope)))} {suffix}"
+        self.check_clear(node.at, heading[position][1])
         if not (self.operators.wide and heading[position][1].is_decimal):
             return f"{position + 1} {suffix}"
         if len(parts) > 1:
@@ -304,21 +327,37 @@ class _Compiler(ExpressionCompiler):
         self.names[alias] = source.alias or "subquery"
         sql, relation = self._relation(source, alias, scope)
         self.spend(source.at, 100 * len(relation.columns))
-        shared = source.using
+        shared, hidden = source.using, {column.name.lower() for column in source.using}
         if source.natural:
-            shared = [Column(source.at, None, name, True) for name, _ in relation.columns if named(scope.columns, name)]
+            names = [name for name, _ in relation.columns if named(scope.columns, name)]
+            shared = [Column(source.at, None, name, True) for name in self._natural(names, relation, scope)]
+            hidden = set(map(str.lower, names))
         tests = [self._share(column, source, relation, scope) for column in shared]
-        hidden = {column.name.lower() for column in shared}
         scope.relations.append(relation)
         scope.columns = scope.columns + [each for each in relation.columns if each[0].lower() not in hidden]
         if source.on is not None:
             tests.append(self.condition(source.on, scope))
         return f"{source.join} {sql} as {alias}" + (f" on {' and '.join(tests)}" if tests else "")
 
+    def _natural(self, shared: list[str], relation: Relation, scope: Scope) -> list[str]:
+        """Return those of the shared columns that a natural join compares. A database's table has no `_key`."""
+        others = [name for name in shared if name != KEY]
+        sides = [
+            any(table.is_described for each in side for table in each.tables) for side in ([relation], scope.relations)
+        ]
+        if all(sides) or (any(sides) and others):
+            return others
+        if others and others != shared and relation.tables:
+            self.warnings[
+                f"The natural join also compares {KEY}. To leave it out, write: using ({', '.join(others)})."
+            ] = None
+        return shared
+
     def _share(self, column: Column, source: Source, relation: Relation, scope: Scope) -> str:
         """Return the condition for a column in `using`, and make one column of the two."""
         left = self.column(column, replace(scope, outer=None))
         right = self.column(column, Scope(None, [relation], relation.columns))
+        self.check_clear(column.at, types.union([left.type, right.type]))
         if source.join.startswith(("right", "full")):
             merged = Compiled(f"coalesce({left.sql}, {right.sql})", types.union([left.type, right.type]))
             scope.columns = [(name, merged if value is left else value) for name, value in scope.columns]
@@ -329,8 +368,7 @@ class _Compiler(ExpressionCompiler):
         if isinstance(node, TableName):
             table = self._tables[node]
             self.names |= table.names()
-            columns = [(name, Compiled(f"{alias}.{sql}", its_type)) for name, sql, its_type in table.columns()]
-            return table.name, Relation(source.alias, columns, node.name, table.empty, table.complete)
+            return relations.of_records(table, node.name, source.alias, alias, self._named)
         if isinstance(node, Call):
             return self._table_function(node, source.alias, alias, scope)
         if isinstance(node, CommonTable):

@@ -7,11 +7,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from crdtsync.errors import CrdtsyncError, QueryError
-from crdtsync.query import saved
+from crdtsync.query import descriptions, saved, values
+from crdtsync.query.bare_keys import BareKeys
 from crdtsync.query.database import Database, delete_files
+from crdtsync.query.descriptions import Description
 from crdtsync.query.feed import Copy, FeedLost, Selection, Source
 from crdtsync.query.readers import Readers
 from crdtsync.query.saved import Index, SavedCopy, State
@@ -25,11 +27,22 @@ UNUSED_MAX = 86_400.0  # s without a query after which a table that has no index
 class Host(Source, Protocol):
     """A store whose tables are kept over a restart."""
 
+    def register(self, bucket: str, key: str) -> Any:
+        """Return the value of a register, or None."""
+
+    def keys(self, bucket: str, prefix: str, after: str) -> Iterator[str]:
+        """Yield the keys with this prefix after the key `after`, in order."""
+
     def fingerprint(self) -> str:
         """Return text that identifies the store and all that it holds."""
 
     def continues(self, fingerprint: str) -> bool:
         """Return whether this is the same store, and has lost nothing since."""
+
+
+def description_of(host: Host, selection: Selection) -> Description | None:
+    """Return what the store says about a table now."""
+    return descriptions.decode(host.register(selection.bucket, descriptions.DESCRIPTIONS + selection.table))
 
 
 class Copies:
@@ -53,22 +66,25 @@ class Copies:
         self.readers = Readers(self.database, bytes_max)
         try:
             for each in kept:
-                self._resume(each)
+                self._resume(each, state.marks_personal)
             self._numbers = count(max((int(each.table.name[1:]) for each in kept), default=0) + 1)
         except BaseException:
             self.database.writer.close()
             raise
 
-    def _resume(self, kept: SavedCopy) -> None:
+    def _resume(self, kept: SavedCopy, marks_personal: bool) -> None:
         selection, table = kept.selection, Table(self.database.writer, kept.table)
         self.database.writer.execute(f"select key from {table.name} limit 0")  # fails if the file is another
+        source = self._source(selection, table.description)
         try:
-            cursor = self._host.cursor(selection.bucket, selection.prefix, kept.position)
+            if not marks_personal and table.has_cell(values.MASK):
+                raise FeedLost
+            cursor = source.cursor(selection.bucket, selection.prefix, kept.position)
         except (FeedLost, CrdtsyncError):
             with self.transaction():
                 table.drop()
             return
-        self._copies[selection] = Copy(self._host, selection, table, cursor, listed=True)
+        self._copies[selection] = Copy(source, selection, table, cursor, listed=True)
         self._copies[selection].used = kept.used
 
     @contextmanager
@@ -86,17 +102,29 @@ class Copies:
         """Return a table, for a query if `is_read`. A new one is empty until it has caught up. Raises BucketNotHeld."""
         copy = self._copies.get(selection)
         if copy is None:
-            cursor = self._host.cursor(selection.bucket, selection.prefix, None)
+            description = description_of(self._host, selection)
+            source = self._source(selection, description)
+            cursor = source.cursor(selection.bucket, selection.prefix, None)
             if len(self._copies) >= COPIES_MAX:
                 indexed = self._indexed()
                 self.drop(self._copies[min(self._copies, key=lambda each: (each in indexed, self._copies[each].used))])
             with self.transaction():
-                table = Table.create(self.database.writer, f"t{next(self._numbers)}")
-                table.set_indexes(self._fields(selection))
-            copy = self._copies[selection] = Copy(self._host, selection, table, cursor, listed=False)
+                table = Table.create(self.database.writer, f"t{next(self._numbers)}", description)
+                self._set_indexes(selection, table)
+            copy = self._copies[selection] = Copy(source, selection, table, cursor, listed=False)
         if is_read:
             copy.used = time.time()
         return copy
+
+    def _source(self, selection: Selection, description: Description | None) -> Source:
+        return BareKeys(self._host, selection.table) if description and description.has_bare_keys else self._host
+
+    def drop_outdated(self, copies: Sequence[Copy]) -> bool:
+        """Delete those of these tables whose description has changed. Returns whether there are any."""
+        outdated = [copy for copy in copies if copy.table.description != description_of(self._host, copy.selection)]
+        for copy in outdated:
+            self.drop(copy)
+        return bool(outdated)
 
     def drop(self, copy: Copy) -> None:
         """Delete a table, if it is still there. The next query that names it copies it again."""
@@ -127,6 +155,11 @@ class Copies:
     def _fields(self, selection: Selection) -> list[tuple[str, ...]]:
         return [each.fields for each in self.indexes if (each.bucket, each.table) == selection[:2]]
 
+    def _set_indexes(self, selection: Selection, table: Table) -> None:
+        """Give a table the indexes that were asked for, and one for the columns of its key."""
+        key = table.description.key_names if table.description else ()
+        table.set_indexes(list(dict.fromkeys(filter(None, [*self._fields(selection), key]))))
+
     def set_index(self, index: Index, wanted: bool) -> None:
         """Create or drop an index in every copy of its table. Raises QueryError if there are too many."""
         if wanted == (index in self.indexes):
@@ -146,7 +179,7 @@ class Copies:
             if selection[:2] == (index.bucket, index.table):
                 try:
                     with self.transaction():
-                        copy.table.set_indexes(self._fields(selection))
+                        self._set_indexes(selection, copy.table)
                 except BaseException:
                     self.drop(copy)
                     raise
@@ -172,7 +205,8 @@ class Copies:
         finally:
             self.database.writer.close()
         if self._folder is not None and not self.untrimmed:
-            saved.write_state(self._folder, State(indexes=self.indexes, store=self._host.fingerprint(), copies=kept))
+            state = State(indexes=self.indexes, store=self._host.fingerprint(), copies=kept, marks_personal=True)
+            saved.write_state(self._folder, state)
 
     def discard(self) -> None:
         """Close the database and delete it, after an error that may have damaged it."""

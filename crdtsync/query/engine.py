@@ -19,18 +19,20 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TypeVar
 
-from crdtsync.errors import Closed, CrdtsyncError, IndexFailed, InvalidKey, QueryTimeout
+from crdtsync.errors import Closed, CrdtsyncError, IndexFailed, InvalidKey, QueryError, QueryTimeout
+from crdtsync.query.bare_keys import hub_prefix
+from crdtsync.query.catalogue import Catalogue
 from crdtsync.query.compiler import Plan, compile_query
 from crdtsync.query.copies import COPIES_MAX, INDEXES_MAX, Copies, Host
 from crdtsync.query.feed import Copy, FeedLost, Selection, catch_up, follow
 from crdtsync.query.live import Seen, Update
 from crdtsync.query.parameters import bind
-from crdtsync.query.parser import parse
+from crdtsync.query.parser import parse, parse_listing
 from crdtsync.query.readers import NeedsWide, timed_out
 from crdtsync.query.request import Request
 from crdtsync.query.results import Rows
 from crdtsync.query.saved import Index
-from crdtsync.query.syntax import Statement
+from crdtsync.query.syntax import Listing, Statement, TableName
 from crdtsync.query.tokens import error_at
 from crdtsync.query.types import Type
 from crdtsync.rows import keys
@@ -46,6 +48,16 @@ TABLES_MAX = (COPIES_MAX - INDEXES_MAX) // 2  # of one query, so that they all f
 FOREVER = threading.TIMEOUT_MAX / 2
 COPYING = "The copying goes on in the background. Try again, or call index(), which waits for it."
 DAMAGE = (sqlite3.Error, OSError)
+
+
+@dataclass(slots=True)
+class _Parsed:
+    """The text of a query for one bucket."""
+
+    statement: Statement | Listing
+    tables: tuple[TableName, ...]
+    written: tuple[Selection, ...]  # the records that have exactly their names
+    is_literal: bool = False  # all of those had records in the last run, so the names stand for nothing else
 
 
 @dataclass(slots=True)
@@ -68,6 +80,7 @@ class Engine:
         """The index is kept in `folder`, or in memory. `timeout` and `bytes_max` are the limits of a query."""
         self._host, self._folder, self._timeout, self._bytes_max = host, folder, timeout, bytes_max
         self._lock = threading.Lock()
+        self._catalogue = Catalogue(host)
         self._copies: Copies | None = None  # opened on first use, and again after an error
         self._indexes: Sequence[Index] = ()  # of the index that failed
         self._epoch = secrets.token_bytes(16)  # makes the versions of live queries differ from those of other nodes
@@ -98,13 +111,24 @@ class Engine:
             digest.update(repr(row).encode())
         return Update(None if digest.digest() == seen.digest else rows, Seen(version, digest.digest()))
 
-    def selections(self, request: Request) -> tuple[Selection, ...]:
-        """Return what a query reads. Raises QueryError, Denied."""
-        return self._visible(request, self._parse(request.text, request.bucket)[1])
+    def prefixes(self, request: Request) -> list[tuple[str, str]]:
+        """Return the buckets and prefixes of the keys that a query's result depends on. Raises QueryError, Denied."""
+        selections = self._visible(request, self._meant(self._parse(request.text, request.bucket), request.bucket))
+        found = [(each.bucket, prefix) for each in selections for prefix in each.prefixes]
+        return found + [
+            (each.bucket, hub_prefix(each.table)) for each in selections if self._catalogue.has_bare_keys(each)
+        ]
 
-    def _parsed(self, text: str, bucket: str) -> tuple[Statement, tuple[Selection, ...]]:
-        statement = parse(text)
-        for number, (table, at) in enumerate(statement.tables.items()):
+    def _parsed(self, text: str, bucket: str) -> _Parsed:
+        statement: Statement | Listing
+        try:
+            statement = parse(text)
+            tables = statement.tables
+        except QueryError:
+            if (listing := parse_listing(text)) is None:
+                raise
+            statement, tables = listing, {} if listing.table is None else {listing.table: 0}
+        for number, (table, at) in enumerate(tables.items()):
             if number == TABLES_MAX:
                 raise error_at(text, at, f"A query may read {TABLES_MAX} tables")
             try:
@@ -112,7 +136,15 @@ class Engine:
                 keys.check_name(table.name, "A table's name", keys.NAME_MAX - 1)
             except InvalidKey as error:
                 raise error_at(text, at, error.message.removesuffix(".")) from None
-        return statement, tuple(Selection.whole(table.bucket or bucket, table.name) for table in statement.tables)
+        written = tuple(Selection.whole(table.bucket or bucket, table.name) for table in tables)
+        return _Parsed(statement, tuple(tables), written)
+
+    def _meant(self, parsed: _Parsed, bucket: str) -> tuple[Selection, ...]:
+        """Return the records that the names of a query's tables stand for."""
+        if parsed.is_literal:
+            return parsed.written
+        meant = tuple(self._catalogue.resolved(table, bucket) for table in parsed.tables)
+        return parsed.written if meant == parsed.written else meant
 
     def _visible(self, request: Request, whole: tuple[Selection, ...]) -> tuple[Selection, ...]:
         """Narrow tables to the caller's keys. Those get a copy of their own, so not even a column tells of the rest."""
@@ -124,7 +156,13 @@ class Engine:
         """Run a query, unless its tables have the version that was seen. Returns the rows and that version."""
         timeout = request.timeout or self._timeout
         deadline = time.monotonic() + timeout
-        statement, whole = self._parse(request.text, request.bucket)
+        parsed = self._parse(request.text, request.bucket)
+        statement, whole = (
+            parsed.statement,
+            parsed.written if parsed.is_literal else self._meant(parsed, request.bucket),
+        )
+        if isinstance(statement, Listing):
+            return self._listed(request, whole), b""
         cells, types = bind(statement, request.parameters)
         # A live query goes on when the last record with one of its fields is deleted.
         prepared = self._prepare(statement, self._visible(request, whole), types, bool(seen and seen.digest))
@@ -144,9 +182,13 @@ class Engine:
                     self._lock.release()
                     locked = False
                 try:
-                    return reader.run(plan, cells + plan.constants, timeout), version
+                    rows = reader.run(plan, cells + plan.constants, timeout)
                 finally:
                     index.readers.give_back(reader)
+                parsed.is_literal = whole is parsed.written and not plan.empty
+                if plan.empty or plan.warnings:
+                    rows.warnings = self._catalogue.warnings(request, [whole[at] for at in plan.empty]) + plan.warnings
+                return rows, version
             except NeedsWide:
                 wide = True
             except CrdtsyncError:  # some of them are an OSError too
@@ -160,6 +202,12 @@ class Engine:
             finally:
                 if locked:
                     self._lock.release()
+
+    def _listed(self, request: Request, whole: tuple[Selection, ...]) -> Rows:
+        """Return the result of `describe` for one table, or else of `show tables`."""
+        if whole:
+            return self._catalogue.columns(request, self._visible(request, whole)[0])
+        return self._catalogue.tables(request)
 
     def _plan(self, prepared: _Prepared, wide: bool, deadline: float, timeout: float) -> Plan:
         """Bring a query's tables up to date, and return a plan that fits their columns. Needs the lock."""
@@ -221,7 +269,8 @@ class Engine:
                 try:
                     next(steps)
                 except StopIteration:
-                    return copies
+                    if not index.drop_outdated(copies):
+                        return copies
                 except BaseException as error:
                     for copy in copies:
                         if copy.torn:

@@ -53,6 +53,8 @@ PRECEDENCE = {
     }.items()
     for operator in operators.split()
 }
+ASSOCIATIVE = ("and", "or", "||")
+CHAIN_MAX = 8  # operands that are joined from the left. SQLite takes fewer than 100 nested parentheses
 SYNONYMS = {"==": "=", "<>": "!="}
 LIST_PARAMETER = "For a list in one parameter, write: in (select value from json_each(?))."
 
@@ -65,6 +67,7 @@ class ExpressionParser(ABC):
         self.tokens = tokenize(text)
         self.position = 0
         self.parameters: dict[int | str, int] = {}
+        self.names: set[str] = set()  # of columns, in lower case
         self._slots: dict[int | str, int] = {}
         self._next_index = 0
 
@@ -146,9 +149,26 @@ class ExpressionParser(ABC):
                 left = self._test(at, left)
             elif self.accept("collate"):
                 left = Collate(at, left, self.name().lower())
+            elif self.token.syntax in ASSOCIATIVE:
+                left = self._chain(left, level)
             else:
                 left = Operation(at, self.take().syntax, [left, self.expression(level)])
         return left
+
+    def _chain(self, first: Expression, level: int) -> Expression:
+        """Parse the repetitions of an associative operator. Many become a balanced tree, which is never deep."""
+        operator, operands, places = self.token.syntax, [first], []
+        while self.token.syntax == operator:
+            places.append(self.take().at)
+            operands.append(self.expression(level))
+
+        def tree(start: int, end: int) -> Expression:
+            if end - start == 1:
+                return operands[start]
+            middle = end - 1 if len(operands) <= CHAIN_MAX else (start + end) // 2
+            return Operation(places[middle - 1], operator, [tree(start, middle), tree(middle, end)])
+
+        return tree(0, len(operands))
 
     def _prefixed(self) -> Expression:
         at = self.token.at
@@ -223,7 +243,9 @@ class ExpressionParser(ABC):
     def column(self, table: str | None = None) -> Column:
         """Parse the name of a column."""
         token = self.token
-        return Column(token.at, table, self.name(), token.kind is TokenKind.QUOTED)
+        column = Column(token.at, table, self.name(), token.kind is TokenKind.QUOTED)
+        self.names.add(column.name.lower())
+        return column
 
     def _parenthesized(self, at: int, opening: str) -> Expression:
         found: Expression

@@ -8,7 +8,7 @@ from dataclasses import replace
 from decimal import Decimal
 
 from crdtsync.errors import QueryError
-from crdtsync.query import functions, types
+from crdtsync.query import functions, personal, types
 from crdtsync.query.decimals import INT_END
 from crdtsync.query.expression_parser import LIST_PARAMETER
 from crdtsync.query.operators import INEQUALITIES, Operators, joined, row
@@ -60,7 +60,18 @@ class ExpressionCompiler(ABC):
         return error_at(self.text, at, problem, hint)
 
     def expression(self, node: Expression, scope: Scope) -> Compiled:
-        """Compile an expression."""
+        """Compile an expression whose value matters, so that it cannot be personal data."""
+        compiled = self.shown(node, scope)
+        self.check_clear(node.at, compiled.type)
+        return compiled
+
+    def check_clear(self, at: int, of: Type) -> None:
+        """Refuse personal data."""
+        if personal.is_masked(of):
+            raise self.error(at, personal.PROBLEM, personal.HINT)
+
+    def shown(self, node: Expression, scope: Scope) -> Compiled:
+        """Compile an expression that may be personal data."""
         compiled = self._compile(node, scope)
         self.spend(node.at, len(compiled.sql) + 100)
         return compiled
@@ -83,8 +94,12 @@ class ExpressionCompiler(ABC):
                 return Compiled(f"?{node.slot + 1}", self._parameters[node.slot], constant=True)
             case Column():
                 return self.column(node, scope)
+            case Operation(operator="+" | "-", operands=[_, _]):
+                return self._sum(node, scope)
             case Operation():
-                return self._operation(node, scope)
+                operands, is_masked = self._operands(node, node.operands, scope)
+                result = self._operation(node, operands, scope)
+                return personal.masked(result) if is_masked else result
             case Call():
                 return self._call(node, scope)
             case Cast():
@@ -99,7 +114,8 @@ class ExpressionCompiler(ABC):
                 if node.role == "exists":
                     return Compiled(f"(exists ({sql}))", types.BOOL)
                 columns = tuple(Compiled(f"c{at}", its_type) for at, (_, its_type) in enumerate(heading))
-                return Compiled(f"({sql})", heading[0][1], parts=columns if node.role == "in" else ())
+                result = Compiled(f"({sql})", heading[0][1], parts=columns if node.role == "in" else ())
+                return personal.masked(result) if any(personal.is_masked(each.type) for each in columns) else result
 
     def _literal(self, token: Token) -> Compiled:
         if token.kind is TokenKind.WORD:
@@ -118,7 +134,10 @@ class ExpressionCompiler(ABC):
             hint = "Cast to integer, real, decimal, text or blob. For dates, use date() and datetime()."
             raise self.error(node.at, f"There is no type {node.type!r}", hint)
         self.buffers += 1
-        return self.operators.cast(self.expression(node.operand, scope), node.type, node.scale)
+        is_text = functions.CASTS.get(node.type) == functions.CASTS["text"]
+        operand = self.shown(node.operand, scope) if is_text else self.expression(node.operand, scope)
+        result = self.operators.cast(operand, node.type, node.scale)
+        return personal.masked(result) if personal.is_masked(operand.type) else result
 
     # -- names
 
@@ -136,18 +155,27 @@ class ExpressionCompiler(ABC):
                 return self._aliased(node, each)
         return self._missing(node, scope)
 
+    def stored_column(self, node: Column, scope: Scope) -> Compiled | None:
+        """Resolve a name without a table as if no column were taken from `_key`. Returns None if there is none."""
+        for each in scope.chain():
+            if (found := self._only(node, named(each.stored_columns(), node.name))) is not None:
+                return found
+            if (aliased := each.aliases.get(node.name.lower())) is not None:
+                return None if _mentions(aliased, node.name) else self._aliased(node, each)
+        return None
+
     def _aliased(self, node: Column, scope: Scope) -> Compiled:
         """Resolve a name that an output has. It may also mean a missing field, as in `sum(total) as total`."""
         aliased = scope.aliases[node.name.lower()]
         inside = list(nodes_in(aliased)) if scope.before_grouping else []
         is_grouped = any(functions.is_aggregate(each) or (isinstance(each, Call) and each.window) for each in inside)
-        is_field = any(isinstance(each, Column) and each.name.lower() == node.name.lower() for each in inside)
+        is_field = scope.before_grouping and _mentions(aliased, node.name)
         if (is_grouped or is_field) and self._may_be_missing(node, scope):
             return self._missing(node, scope)
         if is_grouped:
             hint = "Test an aggregate in `having`, and a window function in a query around this one."
             raise self.error(node.at, f"{node.name} is calculated from several rows, so it is not known here", hint)
-        return self.expression(aliased, replace(scope, aliases={}))
+        return self.shown(aliased, replace(scope, aliases={}))
 
     def _only(self, node: Column, found: list[Compiled]) -> Compiled | None:
         if len(found) > 1:
@@ -177,9 +205,29 @@ class ExpressionCompiler(ABC):
 
     # -- operators and calls
 
-    def _operation(self, node: Operation, scope: Scope) -> Compiled:
+    def _operands(self, node: Operation | Call, nodes: list[Expression], scope: Scope) -> tuple[list[Compiled], bool]:
+        """Compile operands or arguments. Also return whether the result shows personal data."""
+        operands, is_masked = [self.shown(each, scope) for each in nodes], False
+        for position, operand in enumerate(operands):
+            if personal.is_masked(operand.type):
+                if personal.only_shows(node, position):
+                    is_masked = True
+                elif not personal.only_tests_presence(node):
+                    self.check_clear(nodes[position].at, operand.type)
+                operands[position] = personal.unmasked(operand)
+        return operands, is_masked
+
+    def _sum(self, node: Expression, scope: Scope) -> Compiled:
+        """Compile `a + b - c` in a loop, since it may have a term for each column of a wide table."""
+        nodes, signs = [], []
+        while isinstance(node, Operation) and node.operator in ("+", "-") and len(node.operands) == 2:
+            nodes.append(node.operands[1])
+            signs.append(node.operator)
+            node = node.operands[0]
+        return self.operators.sum_of([self.expression(each, scope) for each in (node, *nodes[::-1])], signs[::-1])
+
+    def _operation(self, node: Operation, operands: list[Compiled], scope: Scope) -> Compiled:
         operator, operators = node.operator, self.operators
-        operands = [self.expression(each, scope) for each in node.operands]
         if operator == "row":
             return row(operators.alike(operands))
         if operator in ("=", "!=", "in", "like", "glob"):
@@ -225,7 +273,7 @@ class ExpressionCompiler(ABC):
         self.buffers += 1
         is_aggregate, missing_before = functions.is_aggregate(node) and node.window is None, self._missing_fields
         inner = replace(scope, before_grouping=True) if is_aggregate else scope
-        arguments = [self.expression(each, inner) for each in node.arguments]
+        arguments, is_masked = self._operands(node, node.arguments, inner)
         if node.name in functions.EXACT and arguments and arguments[0].type.is_decimal:
             allowed = {"round": (1, 2), "mod": (2,)}.get(node.name, (1,))
             if len(arguments) not in allowed:
@@ -236,7 +284,8 @@ class ExpressionCompiler(ABC):
         suffix = f" filter (where {' and '.join(tests)})" if tests else ""
         if node.window is not None:
             suffix += f" over ({self._window(node.window, scope)})"
-        return self.operators.call(node.name, arguments, "distinct " if node.distinct else "", suffix)
+        result = self.operators.call(node.name, arguments, "distinct " if node.distinct else "", suffix)
+        return personal.masked(result) if is_masked else result
 
     def _window(self, window: Window, scope: Scope) -> str:
         partition, order, frame, unused = window.partition, window.order, window.frame, dict(scope.windows)
@@ -257,6 +306,10 @@ class ExpressionCompiler(ABC):
             clauses.append("order by " + ", ".join(terms))
         clauses += [each if isinstance(each, str) else self.expression(each, scope).sql for each in frame]
         return " ".join(clauses)
+
+
+def _mentions(node: Expression, name: str) -> bool:
+    return any(isinstance(each, Column) and each.name.lower() == name.lower() for each in nodes_in(node))
 
 
 def _must_be_text(missing: Column, scope: Scope) -> bool:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
-from crdtsync.query.tables import Record, Table
+from crdtsync.query.tables import Record, Table, fields_of
 
 ATOMIC_EVENTS = 2500  # changes of fields that are read in one hold of the store's lock: a few milliseconds
 STEP_KEYS, STEP_SCANS = 4096, 32  # after which one step stops reading the feed
@@ -162,6 +162,9 @@ class Copy:
         """Write keys that have been read to the table. Raises FeedLost."""
         skip = len(self.selection.prefix)
         records: list[Record] = [(key[skip:], value) for key, value in page.found]
+        if (description := self.table.description) is not None:
+            row = description.row
+            records = [(key, row(key, value if type(value) is dict else fields_of(value))) for key, value in records]
         self.table.apply(records, [key[skip:] for key in page.absent])
         if self.table.needs_rebuild:
             raise FeedLost

@@ -14,6 +14,7 @@ from crdtsync.query.types import Kind, Type
 ARITHMETIC = {"+": "add", "-": "subtract", "*": "multiply", "/": "divide", "%": "remainder"}
 EQUALITIES = frozenset(("=", "!=", "is", "is not"))
 INEQUALITIES = frozenset(("<", "<=", ">", ">="))
+NESTED_TERMS_MAX = 16  # of a sum of decimals, which may need a call for each
 UNITS_SCALE_MAX = 12  # a product with more places would overflow SQLite's integers too often
 
 
@@ -151,6 +152,26 @@ class Operators:
         result = types.INT if left.type.is_whole and right.type.is_whole else types.NUMBER
         sql = f"({self.as_float(left)} {operator} {self.as_float(right)})"
         return Compiled(sql, types.BOOL if operator in ("and", "or") else result)
+
+    def sum_of(self, terms: list[Compiled], signs: list[str]) -> Compiled:
+        """Compile terms that each have `+` or `-` before them, except the first, without nesting them deeply."""
+        if len(terms) > NESTED_TERMS_MAX and any(term.type.is_decimal for term in terms):
+            return self._balanced_sum([self.exact(term) for term in terms], ["+", *signs])
+        total = terms[0]
+        for number, (sign, term) in enumerate(zip(signs, terms[1:], strict=True)):
+            if number and not (total.type.is_decimal or term.type.is_decimal):
+                total = total._replace(sql=total.sql[1:-1])  # SQLite adds from the left anyway
+            total = self.binary(sign, total, term)
+        return total
+
+    def _balanced_sum(self, terms: list[Compiled], signs: list[str]) -> Compiled:
+        """Return the sum as if its first sign were `+`. Decimals are exact, so the order does not matter."""
+        if len(terms) == 1:
+            return terms[0]
+        middle = len(terms) // 2
+        left = self._balanced_sum(terms[:middle], signs[:middle])
+        right = self._balanced_sum(terms[middle:], signs[middle:])
+        return self.binary("+" if signs[middle] == signs[0] else "-", left, right)
 
     def _comparison(self, operator: str, left: Compiled, right: Compiled) -> str:
         first, second = self.compared(left, right, operator in EQUALITIES)

@@ -8,6 +8,7 @@ from crdtsync.query.syntax import (
     Column,
     CommonTable,
     Core,
+    Listing,
     Output,
     Select,
     Source,
@@ -34,6 +35,11 @@ def parse(text: str) -> Statement:
         raise error_at(text, 0, "The query is nested too deeply", "Simplify it.") from None
 
 
+def parse_listing(text: str) -> Listing | None:
+    """Parse `show tables` or `describe TABLE`. Returns None for any other statement. Raises QueryError."""
+    return _Parser(text).listing()
+
+
 class _Parser(ExpressionParser):
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -47,7 +53,17 @@ class _Parser(ExpressionParser):
         ended = self.accept(";")
         if self.token.kind is not TokenKind.END:
             raise self.error("A second statement follows", READ_ONLY) if ended else self.error("Unexpected text")
-        return Statement(self.text, select, explain, self._tables, self.parameters)
+        return Statement(self.text, select, explain, self._tables, self.parameters, frozenset(self.names))
+
+    def listing(self) -> Listing | None:
+        if not (words := self.accept("show tables", "describe")):
+            return None
+        table = self._named_table() if words == "describe" else None
+        assert not isinstance(table, CommonTable)
+        self.accept(";")
+        if self.token.kind is not TokenKind.END:
+            raise self.error("Unexpected text")
+        return Listing(table)
 
     def select(self, defining: CommonTable | None = None) -> Select:
         """Parse a query. If it defines a common table, the parts after its first may read that table."""

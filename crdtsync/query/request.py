@@ -23,6 +23,7 @@ class Request(NamedTuple):
     parameters: Parameters = ()
     timeout: float | None = None  # in seconds; None: the node's `query_timeout`
     visible: Visible | None = None  # None: the caller may read everything
+    readable: Visible | None = None  # like `visible`, for tables that the query does not name: it denies nothing
 
 
 def check_query(text: str, parameters: Parameters, timeout: float | None) -> None:

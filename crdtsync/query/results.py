@@ -13,9 +13,18 @@ from crdtsync.rows import jsonform
 class Rows(list[dict[str, Any]]):
     """A list with a dict for each row. `columns` has the names of the columns, also if there is no row."""
 
-    __slots__ = ("columns",)
+    __slots__ = ("_warnings", "columns")
 
     columns: tuple[str, ...]
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """Sentences about what is probably a mistake in the query, such as a misspelt table."""
+        return getattr(self, "_warnings", ())
+
+    @warnings.setter
+    def warnings(self, sentences: Iterable[str]) -> None:
+        self._warnings = tuple(sentences)
 
     @classmethod
     def of(cls, columns: Iterable[str], rows: Iterable[Iterable[Any]]) -> Rows:

@@ -39,6 +39,7 @@ class State(msgspec.Struct):
     indexes: list[Index] = []
     store: str = ""  # what the store was when the node closed; see `copies.Host.fingerprint`
     copies: list[SavedCopy] = []
+    marks_personal: bool = False  # the types of the columns tell masks from other text, which 0.3.0 did not
 
 
 def read_state(folder: Path) -> State:

@@ -36,6 +36,9 @@ class Relation:
     empty: bool = False  # it is a table without records, so its columns are unknown
     complete: bool = True  # False: its records have more fields than a table has columns
     starred: list[Relation] = field(default_factory=list)  # for a subquery, the tables that its `*` stands for
+    is_described: bool = False  # it is a table with the columns of a database's
+    key_columns: set[str] = field(default_factory=set)  # those of its columns that are taken from `_key`
+    unique_keys: list[set[str]] = field(default_factory=list)  # each the SQL of columns that identify a record
 
     @property
     def tables(self) -> list[Relation]:
@@ -68,6 +71,16 @@ class Scope:
         """Return the innermost relation with this name."""
         relations = (each for scope in self.chain() for each in scope.relations)
         return next((each for each in relations if each.alias.lower() == alias.lower()), None)
+
+    def stored_columns(self) -> Columns:
+        """Return the columns without those that are taken from `_key`."""
+        in_keys = {
+            value.sql
+            for relation in self.relations
+            for name, value in relation.columns
+            if any(name in table.key_columns for table in relation.tables)
+        }
+        return [(name, value) for name, value in self.columns if value.sql not in in_keys]
 
     def candidates(self, column: Column) -> list[Relation]:
         """Return the relations that a column could belong to."""

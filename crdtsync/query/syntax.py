@@ -176,14 +176,23 @@ class Statement:
     explain: bool
     tables: dict[TableName, int]  # the tables of records that it reads, and where it first names each
     parameters: dict[int | str, int]  # the index or name of each parameter, and where it first appears
+    names: frozenset[str] = frozenset()  # of all the columns that it names, in lower case
+
+
+class Listing(NamedTuple):
+    """`describe` with its table, or `show tables`."""
+
+    table: TableName | None
 
 
 def nodes_in(node: Any) -> Iterator[Any]:
     """Yield the nodes of an expression, or of a list of them, but not those inside its subqueries."""
-    if isinstance(node, list):
-        for item in node:
-            yield from nodes_in(item)
-    elif is_dataclass(node):
-        yield node
-        for each in () if isinstance(node, Subquery) else fields(node):
-            yield from nodes_in(getattr(node, each.name))
+    waiting = [node]
+    while waiting:
+        node = waiting.pop()
+        if isinstance(node, list):
+            waiting += reversed(node)
+        elif is_dataclass(node):
+            yield node
+            if not isinstance(node, Subquery):
+                waiting += [getattr(node, each.name) for each in reversed(fields(node))]

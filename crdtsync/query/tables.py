@@ -17,6 +17,7 @@ import msgspec
 
 from crdtsync.query import types, values
 from crdtsync.query.decimals import Cell
+from crdtsync.query.descriptions import Description
 from crdtsync.query.types import Kind, Type
 
 KEY, VALUE = "_key", "_value"  # the columns for a record's key, and for a value that is not a mapping
@@ -42,6 +43,7 @@ class SavedTable(msgspec.Struct):
     slots: dict[str, int]
     shapes: list[SavedShape]
     indexes: list[tuple[str, ...]]
+    description: Description | None = None
 
 
 class Table:
@@ -55,6 +57,7 @@ class Table:
         self.schema_version = 0  # rises when the columns, their types or the indexes change
         self.version = 0  # rises when rows change
         self.indexes = list(saved.indexes)
+        self.description = saved.description  # the caller gives the records the columns of their keys
         self._connection = connection
         self._width = saved.width  # SQLite's columns for fields are c0 to c{width - 1}
         self._slots = dict(saved.slots)  # the number of each field's column
@@ -69,10 +72,10 @@ class Table:
         self._unused_numbers = count(max(self._shapes, default=0) + 1)
 
     @classmethod
-    def create(cls, connection: sqlite3.Connection, name: str) -> Table:
+    def create(cls, connection: sqlite3.Connection, name: str, description: Description | None = None) -> Table:
         """Create an empty table. `name` is written into SQL as it is."""
         connection.execute(f"create table {name} (key text not null unique, shape integer not null)")
-        return cls(connection, SavedTable(name, 0, {}, [], []))
+        return cls(connection, SavedTable(name, 0, {}, [], [], description))
 
     def saved(self) -> SavedTable:
         """Return what is needed to use the table again over another connection."""
@@ -84,7 +87,7 @@ class Table:
             )
             for number, shape in self._shapes.items()
         ]
-        return SavedTable(self.name, self._width, self._slots, shapes, self.indexes)
+        return SavedTable(self.name, self._width, self._slots, shapes, self.indexes, self.description)
 
     def drop(self) -> None:
         """Delete the table."""
@@ -122,6 +125,12 @@ class Table:
         found = {self._index_name(fields): f"({', '.join(fields)})" for fields in self.indexes}
         found[f"sqlite_autoindex_{self.name}_1"] = f"({KEY})"
         return found
+
+    def has_cell(self, text: str) -> bool:
+        """Return whether any field has this value. It reads all rows."""
+        columns = [sql for name, sql, its_type in self.columns() if name != KEY and Kind.TEXT in its_type.kinds]
+        query = f"select 1 from {self.name} where ? in ({', '.join(columns)}) limit 1"
+        return bool(columns) and self._connection.execute(query, [text]).fetchone() is not None
 
     def _give_column(self, name: str) -> None:
         if name in self._slots or len(self._slots) >= COLUMNS_MAX:
@@ -182,7 +191,7 @@ class Table:
             )
         alike: defaultdict[tuple[tuple[str, ...], tuple[type, ...]], list[tuple[Any, ...]]] = defaultdict(list)
         for key, value in records:
-            fields = _fields(value) if type(value) is not dict or KEY in value else value
+            fields = fields_of(value) if type(value) is not dict or KEY in value else value
             alike[tuple(fields), tuple(map(type, fields.values()))].append((key, *fields.values()))
         for (names, _), rows in alike.items():
             self._insert(names, rows)
@@ -260,8 +269,8 @@ class Table:
                 self._release_column(name)
 
 
-def _fields(value: Any) -> dict[str, Any]:
-    """Return the fields of a value that is no mapping, or of one that has a field with the name of the key's column."""
+def fields_of(value: Any) -> dict[str, Any]:
+    """Return the columns of any value. A field with the name of the key's column is none."""
     if type(value) is not dict:
         return {VALUE: value}
     return {name: item for name, item in value.items() if name != KEY}

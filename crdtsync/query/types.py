@@ -38,6 +38,7 @@ class Kind(IntFlag):
     TAGS = auto()  # JSON holds values in the form {"$date": ...}
     TAGGED_DECIMALS = auto()  # some of those are decimals
     KEEPS_INTS = auto()  # whole numbers among the decimals are read as int
+    MASKED = auto()  # a value may be personal data, of which a query sees only `values.MASK`
 
 
 NUMBERS = Kind.BOOL | Kind.INT | Kind.FLOAT | Kind.DECIMAL | Kind.DURATION

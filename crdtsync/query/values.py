@@ -33,6 +33,7 @@ Reader = Callable[[Any], Any]
 
 _NATIVE = {type(None): types.NULL, bool: types.BOOL, float: types.FLOAT, bytes: types.BYTES}
 _DATE, _TIME, _UUID, _DURATION = Type(Kind.DATE), Type(Kind.TIME), Type(Kind.UUID), Type(Kind.DURATION)
+_MASKED = Type(Kind.TEXT | Kind.MASKED)
 _DATETIME, _LOCAL_DATETIME = Type(Kind.DATETIME), Type(Kind.LOCAL_DATETIME)
 
 
@@ -43,7 +44,7 @@ def to_cell(value: Any) -> tuple[Cell, Type]:
     """Return the cell and the type of a value as the store returns it."""
     kind = type(value)
     if kind is str:
-        return MASK if value.startswith(SEALED) else value, types.TEXT
+        return (MASK, _MASKED) if value.startswith(SEALED) else (value, types.TEXT)
     if kind in _NATIVE:
         return value, _NATIVE[kind]
     if kind is int and -INT_END <= value < INT_END:

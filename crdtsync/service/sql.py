@@ -51,7 +51,12 @@ class Sql:
         who = self._gate.caller(context) or ANONYMOUS
         self._gate.guard.check_reader(who)  # a query without a table takes time too
         visible = partial(self._gate.guard.readable_prefixes, who)
-        request = Request(bucket, message.query, parameters, min(message.timeout_ms / 1000 or most, most), visible)
+
+        def readable(name: str, prefix: str) -> list[str]:
+            return self._gate.guard.scope(who, name).within(prefix)
+
+        timeout = min(message.timeout_ms / 1000 or most, most)
+        request = Request(bucket, message.query, parameters, timeout, visible, readable)
         try:
             if message.live:
                 update = await self._next(request, message)
@@ -80,6 +85,7 @@ class Sql:
         if rows is None:
             return response.SerializeToString()
         response.columns.extend(rows.columns)
+        response.warnings.extend(rows.warnings)
         if message.token:
             response.token = self._node.sessions.token()
         size = response.ByteSize()

@@ -83,7 +83,9 @@ def test_personal_data_is_masked_in_results_and_conditions(node: crdtsync.Node) 
     sealed = pii.Cipher(bytes(32)).seal("ada@example.com", "customer:1/email")
     node.map("customer:1").update({"email": sealed, "address": {"lines": [sealed]}})
     assert node.sql("select email, address from customer") == [{"email": pii.MASK, "address": {"lines": [pii.MASK]}}]
-    assert node.sql("select _key from customer where email like 'pii%' or address like '%pii%'") == []
+    assert node.sql("select _key from customer where address like '%pii%'") == []
+    with pytest.raises(crdtsync.errors.QueryError, match="personal data"):
+        node.sql("select _key from customer where email like 'pii%'")
 
 
 @pytest.mark.parametrize(

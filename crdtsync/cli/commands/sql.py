@@ -22,7 +22,10 @@ if TYPE_CHECKING:
     from crdtsync.query.results import Rows
 
 CELL_MAX = 160  # characters of a table's cell
-WELCOME = "End a query with `;`. `.index TABLE FIELD ...` and `.unindex` manage indexes, and ^D or `.quit` exits."
+WELCOME = (
+    "End a query with `;`. Try `show tables;` and `describe TABLE;`. "
+    "`.index TABLE FIELD ...` and `.unindex` manage indexes, and ^D or `.quit` exits."
+)
 # The text before the first `;` that is outside quotes and comments.
 STATEMENT = re.compile(r"""(?:'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/|/(?!\*)|[^;'"`/])*+;""", re.DOTALL)
 BLANK = re.compile(r"(?:[\s;]|--[^\n]*|/\*.*?\*/)*+", re.DOTALL)
@@ -53,6 +56,7 @@ def command(
     The table `product` is the keys that start with "product:". PARAMETERS are the values for the `?` in QUERY; they are
     text unless --json is given. Without QUERY, queries that end with `;` are read from standard input, at a prompt if
     that is a terminal. `.index TABLE FIELD ...` in place of a query creates an index, and `.unindex` removes one.
+    `show tables` lists the tables, and `describe TABLE` the columns of one.
     """
     from crdtsync.rows import jsonform
 
@@ -168,6 +172,8 @@ class Shell:
             texts = [[_shortened(cell(_readable(value))) for value in row.values()] for row in rows]
             click.echo("\n".join(table(texts, rows.columns, headings_as_given=True)))
             say(f"{len(rows):,} row{'' if len(rows) == 1 else 's'}")
+        for warning in rows.warnings:
+            say(f"Warning: {warning}")
 
 
 def _readable(value: Any) -> Any:

@@ -74,6 +74,8 @@ def _call(caller: Caller, request: pb.SqlRequest, sent: pb.SqlRequest) -> Steps[
         rows = None if response.unchanged else Rows.of(response.columns, map(plain, response.rows))
     except (TypeError, ValueError):
         raise caller.counters.refused(BadFrame("The node returned rows that do not fit their columns.")) from None
+    if rows is not None and response.warnings:
+        rows.warnings = response.warnings
     return Update(rows, Seen(response.version, response.digest))
 
 

@@ -361,20 +361,22 @@ class SqlRequest(_message.Message):
     def __init__(self, bucket: _Optional[str] = ..., query: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Value, _Mapping]]] = ..., named_parameters: _Optional[_Mapping[str, Value]] = ..., timeout_ms: _Optional[int] = ..., after: _Optional[str] = ..., packed: bool = ..., token: bool = ..., live: bool = ..., version: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., wait_ms: _Optional[int] = ..., instance: _Optional[int] = ...) -> None: ...
 
 class SqlResponse(_message.Message):
-    __slots__ = ("columns", "rows", "token", "version", "digest", "unchanged")
+    __slots__ = ("columns", "rows", "token", "version", "digest", "unchanged", "warnings")
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     columns: _containers.RepeatedScalarFieldContainer[str]
     rows: _containers.RepeatedCompositeFieldContainer[Value]
     token: str
     version: bytes
     digest: bytes
     unchanged: bool
-    def __init__(self, columns: _Optional[_Iterable[str]] = ..., rows: _Optional[_Iterable[_Union[Value, _Mapping]]] = ..., token: _Optional[str] = ..., version: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., unchanged: bool = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, columns: _Optional[_Iterable[str]] = ..., rows: _Optional[_Iterable[_Union[Value, _Mapping]]] = ..., token: _Optional[str] = ..., version: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., unchanged: bool = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class IndexRequest(_message.Message):
     __slots__ = ("bucket", "table", "fields", "drop", "instance")

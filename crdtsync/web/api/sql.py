@@ -26,7 +26,7 @@ from crdtsync.web.routing import Routes
 
 RESULT_BYTES_MAX = 32 * 1024 * 1024  # as JSON
 
-Text = Annotated[str, Meta(description="One `select`.")]
+Text = Annotated[str, Meta(description="One `select`, or `show tables`, or `describe TABLE`.")]
 Timeout = Annotated[float, Meta(gt=0, description="Seconds that the query may run, at most `query_timeout`.")] | None
 Heartbeat = Annotated[float, Meta(ge=0.1, le=300, description="Seconds between heartbeats.")]
 IndexFields = Annotated[tuple[str, ...], Meta(description="A field of the index. Repeat it for several.")]
@@ -42,11 +42,15 @@ class SqlQuery(Struct, forbid_unknown_fields=True):
     timeout: Timeout = None
 
 
-class SqlResult(Struct):
-    """`rows` is an array with an object for each row, whose values are in the JSON form."""
+class SqlResult(Struct, omit_defaults=True):
+    """`rows` is an array with an object for each row, whose values are in the JSON form.
+
+    `warnings` is there if the query probably has a mistake, such as a misspelt table.
+    """
 
     columns: tuple[str, ...]
     rows: Raw
+    warnings: tuple[str, ...] = ()
 
 
 @routes.post("/sql", READ, per_key=True)
@@ -105,9 +109,13 @@ def _request(call: Call, bucket: str, query: SqlQuery) -> Request:
     def visible(name: str, prefix: str) -> list[str]:
         return call.readable(name, prefix).within(prefix)
 
+    def readable(name: str, prefix: str) -> list[str]:
+        return call.guard.scope(call.principal, name).within(prefix)
+
     most = call.node.config.query_timeout
     timeout = min(query.timeout or most, most)
-    return Request(call.node.bucket(bucket).name, query.query, jsonform.decode(query.parameters), timeout, visible)
+    parameters = jsonform.decode(query.parameters)
+    return Request(call.node.bucket(bucket).name, query.query, parameters, timeout, visible, readable)
 
 
 def _result(rows: Rows) -> SqlResult:
@@ -119,7 +127,7 @@ def _result(rows: Rows) -> SqlResult:
         if size > RESULT_BYTES_MAX:
             problem = f"The result takes more than {RESULT_BYTES_MAX:,} bytes as JSON."
             raise QueryTooLarge(problem, hint="Select fewer rows or columns.")
-    return SqlResult(rows.columns, Raw(b"[%s]" % b",".join(parts)))
+    return SqlResult(rows.columns, Raw(b"[%s]" % b",".join(parts)), rows.warnings)
 
 
 class Results(StreamingResponse):

@@ -1,0 +1,46 @@
+"""A table of records as an item of `from`. With a description, it has its database's columns and rows."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from crdtsync.query import types
+from crdtsync.query.descriptions import Description
+from crdtsync.query.scopes import Compiled, Relation
+from crdtsync.query.tables import KEY, Table
+from crdtsync.query.types import Type
+
+
+def of_records(table: Table, name: str, alias: str, sql_alias: str, named: Container[str]) -> tuple[str, Relation]:
+    """Return the SQL and the columns of a table. `named` are the columns that the query names, in lower case."""
+    columns = {column: Compiled(f"{sql_alias}.{sql}", its_type) for column, sql, its_type in table.columns()}
+    relation = Relation(alias, list(columns.items()), name, table.empty, table.complete)
+    relation.unique_keys = [{columns[KEY].sql}]
+    if (description := table.description) is None:
+        return table.name, relation
+    sql = table.name
+    if description.copies in columns and description.copies not in named:
+        copies = columns.pop(description.copies).sql.removeprefix(f"{sql_alias}.")
+        sql = f"(select t.* from {sql} t, json_each('[0' || replace(hex(zeroblob(t.{copies} - 1)), '00', ',0') || ']'))"
+    columns = _arranged(columns, description)
+    relation.columns, relation.is_described = list(columns.items()), True
+    relation.key_columns = set(description.key_names)
+    if len(description.key_names) == len(description.key):
+        relation.unique_keys.append({columns[each].sql for each in description.key_names if each in columns})
+    return sql, relation
+
+
+def _arranged(stored: dict[str, Compiled], description: Description) -> dict[str, Compiled]:
+    """Return the database's columns, then any other fields, and last the key, which programs may expect in `*`."""
+    key = stored.pop(KEY)
+    missing = Compiled(f"nullif({key.sql}, {key.sql})", types.NULL)  # a plain null would not belong to its subquery
+    spellings = {name.lower(): name for name in stored}
+    columns = {}
+    for column in description.columns:
+        name = column.name if column.name in stored else spellings.get(column.name.lower(), column.name)
+        value = stored.get(name, missing)
+        if value.type.is_decimal and value.type.scale < column.scale <= types.FIXED_SCALE_MAX:
+            value = value._replace(type=Type(value.type.kinds, column.scale))
+        columns[name] = value
+    columns.pop(KEY, None)
+    return columns | {name: value for name, value in stored.items() if name not in columns} | {KEY: key}

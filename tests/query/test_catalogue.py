@@ -1,0 +1,69 @@
+"""Listing the tables and their columns, and the warnings about a query."""
+
+from decimal import Decimal
+
+import pytest
+
+import crdtsync
+from crdtsync.access.policy import Rule
+from crdtsync.errors import Denied, QueryError
+from tests.cli.running import call
+from tests.query.conftest import column
+from tests.query.test_interfaces import secured, store  # noqa: F401
+from tests.web.serving import ok, served
+
+TYPO = "No table 'prodcut' has any records. Did you mean 'product'?"
+
+
+def test_an_unknown_table_has_no_rows_and_a_warning(store):  # noqa: F811
+    rows = store.sql("select name from prodcut")
+    assert (rows, rows.warnings) == ([], (TYPO,))
+    rows = store.sql("SELECT COUNT(*) FROM PRODUCT")
+    assert column(rows) == [0] and "Did you mean 'product'?" in rows.warnings[0]
+    assert "show tables" in store.sql("select 1 from product, zebra").warnings[0]
+    assert store.sql("select name from product where stock < 0").warnings == ()
+    store.map("prodcut:1")["name"] = "Saw"
+    assert store.sql("select name from prodcut").warnings == ()
+
+
+def test_the_command_line_and_http_pass_the_warning_on(shop):
+    with crdtsync.serve(shop) as server, served(shop) as http:
+        done = call("sql", "--output", "csv", "select count(*) n from prodcut", "--node", server.address)
+        assert (done.code, done.out.split(), done.err) == (0, ["n", "0"], f"Warning: {TYPO}\n")
+        assert ok(http.post("sql", json={"query": "select 1 from prodcut"}))["warnings"] == [TYPO]
+        assert ok(http.post("sql", json={"query": "show tables"})) == {
+            "columns": ["name"],
+            "rows": [{"name": "product"}],
+        }
+
+
+def test_a_natural_join_of_records_says_that_it_compares_their_keys(shop):
+    shop.update_many({"shelf:A-1": {"aisle": 4}, "section:7": {"category": "garden", "floor": 1}})
+    rows = shop.sql("select aisle from product natural join shelf")
+    assert (column(rows), rows.warnings) == ([4], ())
+    assert "using (category)" in shop.sql("select floor from product natural join section").warnings[0]
+
+
+def test_tables_and_columns_are_listed(store):  # noqa: F811
+    store.update_many({"sale:1": {"total": 5}, "sale:2": {"total": Decimal("1.250"), "note": None}, "loose": {"a": 1}})
+    store.lwwregister("~hub/e/sale:x").set(b"")
+    assert column(store.sql("-- all of them\nSHOW TABLES;")) == ["product", "sale"]
+    assert [tuple(row.values()) for row in store.sql("describe sale")] == [
+        ("_key", "text", 0, True, False),
+        ("note", "any", 0, False, False),
+        ("total", "decimal", 3, False, False),
+    ]
+    with pytest.raises(QueryError) as caught:
+        store.sql("describe sales")
+    assert caught.value.hint == "Did you mean 'sale'?"
+
+
+def test_a_caller_learns_only_of_what_it_may_read(secured):  # noqa: F811
+    rules = (Rule("read", "default", prefix) for prefix in ("product:A", "salary:bo", "salaries:"))
+    client = secured.client("kitchen", *rules)
+    assert column(client.sql("show tables")) == ["product"]
+    assert "margin" not in [row["name"] for row in client.sql("describe product")]
+    assert "'salary'" in secured.client("root", "admin").sql("select 1 from salaries").warnings[0]
+    assert "'salary'" not in client.sql("select 1 from salaries").warnings[0]
+    with pytest.raises(Denied):
+        client.sql("describe other.product")
