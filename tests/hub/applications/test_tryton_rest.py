@@ -10,7 +10,7 @@ from tests.hub.applications.sites import python_of
 from tests.hub.servers import Server
 from tests.hub.servers.postgres import execute
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 FIELDS = {"code": "party_name", "name": "city", "note": "postal_code"}
 HUB_FILE = """
@@ -67,7 +67,8 @@ class Tryton(Server):
         self.database, self.key, self.name = database, secrets.token_hex(16), database.url.rpartition("/")[2]
         self.url, self.pool = f"http://127.0.0.1:{self.port}/{self.name}/rest/model", urllib3.PoolManager()
         columns = 'res_user_application (key, "user", application, state)'
-        execute(database.url, f"INSERT INTO {columns} VALUES ('{self.key}', 1, 'rest', 'validated')")
+        values = "SELECT %s, id, 'rest', 'validated' FROM res_user WHERE login = 'admin'"
+        execute(database.url, f"INSERT INTO {columns} {values}", [self.key])
 
     def command(self):
         return [python_of("tryton").with_name("trytond"), "-d", self.name]

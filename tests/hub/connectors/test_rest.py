@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from decimal import Decimal
@@ -117,6 +118,18 @@ def test_an_update_does_not_overwrite_an_edit_that_the_hub_has_not_seen(rest, co
     assert send(connector, update(record, {"price": Decimal("2.5")}, price=3)).status == "ok"
 
 
+def test_a_text_that_looks_like_the_same_number_is_written(rest, connect):
+    send(connect(file(rest)), update(rest.add(sku="A", release="1.1"), release="1.10"))
+    assert rest.items[1]["release"] == "1.10"
+
+
+def test_a_look_up_can_be_about_one_record(rest, connect):
+    connector = connect(file(rest, BY_SKU + 'find = "GET skus/{key}"', direction="out"))
+    rest.tables["skus"][5] = rest.add(sku="5", title="Old")
+    connector.write(connector.flows[0], [creation("5", title="Lamp"), creation("6", title="Desk")])
+    assert [(each["sku"], each["title"]) for each in rest.items.values()] == [("5", "Lamp"), ("6", "Desk")]
+
+
 def test_one_refused_record_does_not_stop_the_others(rest, connect):
     connector = connect(file(rest))
     results = connector.write(connector.flows[0], [creation("A", title="refused"), creation("B", title="Desk")])
@@ -161,7 +174,7 @@ def test_a_lost_creation_is_not_doubled(rest, connect, restart, monkeypatch, opt
     if not applied and "idempotency" not in options:
         with pytest.raises(Unavailable, match="looks for it again"):  # the request may still be on its way
             send(connector, write)
-        later = pairs.time.time() + 21
+        later = time.time() + 21
         monkeypatch.setattr("time.time", lambda: later)
     assert send(connector, write).status == "ok"
     assert [(each["sku"], each["title"]) for each in rest.items.values()] == [("A", "Lamp")]
@@ -180,6 +193,24 @@ def test_without_a_way_to_find_out_a_lost_creation_waits_for_a_replay(rest, conn
     assert len(rest.sent("POST")) == 1
     assert send(connector, replace(edited, id="replay", forced=direction == "out")).status == "ok"
     assert [each["title"] for each in rest.items.values()] == ["Desk"]
+
+
+def test_an_idempotency_key_is_not_trusted_after_a_day(rest, connect, monkeypatch):
+    connector = connect(file(rest, 'idempotency_header = "Idempotency-Key"', LOCAL))
+    write, later = creation("7", "id", title="Lamp"), time.time() + 86_400
+    rest.fail_once("POST")
+    with pytest.raises(Unavailable):
+        send(connector, write)
+    monkeypatch.setattr("time.time", lambda: later)
+    assert (send(connector, write).status, len(rest.sent("POST"))) == ("rejected", 1)
+
+
+def test_an_archived_record_does_not_hide_a_lost_creation(rest, connect):
+    connector, write = connect(file(rest, BY_SKU + 'deleted_when = "archived"')), creation("A", title="Lamp")
+    rest.fail_once("POST", (500, {}, {}))
+    assert send(connector, write).status == "retry"
+    rest.add(sku="A", archived=True)
+    assert (send(connector, write).event.ref, len(rest.items), rest.sent("PATCH")) == ("1", 2, [])
 
 
 def test_a_look_up_that_misses_listed_records_allows_no_repeat(rest, connect):
@@ -232,6 +263,21 @@ def test_a_new_record_with_all_values_of_a_lost_creation_is_that_creation(rest, 
     assert send(connector, write).status == "rejected"
     assert [event.data["id"] for event in scan(connector)] == ["outside-1", "7"]
     assert (send(connector, replace(write, id="replay")).status, len(rest.items)) == ("ok", 2)
+
+
+def test_a_creation_that_is_never_repeated_holds_new_records_only_for_a_while(rest, connect, monkeypatch):
+    monkeypatch.setattr(pairs, "WAIT_SECONDS", 0)
+    connector, now = connect(file(rest, "", LOCAL)), time.time()
+    for key in "12":
+        rest.add(title="Theirs")
+        rest.fail_once("POST", applied=False)
+        with pytest.raises(Unavailable):
+            send(connector, creation(key, "id", title="Lamp"))
+        with pytest.raises(Unavailable, match=f"creation of item:{key}"):
+            scan(connector)
+        now += 2 * pairs.HOLD_SECONDS
+        monkeypatch.setattr("time.time", lambda now=now: now)
+        assert len(scan(connector)) == int(key)
 
 
 def test_references_are_translated_both_ways(rest, connect):
@@ -329,6 +375,12 @@ def _by_body(request):
 def test_paging_ends_where_the_records_do(rest, connect, options, answer):
     rest.answer = answer
     assert [event.data for event in scan(connect(file(rest, BY_SKU + options, path="items?limit=100")))] == RECORDS
+
+
+def test_a_record_that_an_insert_has_pushed_to_the_next_page_is_no_endless_paging(rest, connect):
+    pages = iter([RECORDS[:2], RECORDS[2:3], RECORDS[2:3], []])
+    rest.answer = lambda _: (200, next(pages), {})
+    assert len(scan(connect(file(rest, BY_SKU + 'paging = "offset"')))) == 4
 
 
 def test_a_missing_first_page_is_a_failure(rest, connect):

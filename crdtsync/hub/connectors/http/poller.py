@@ -24,6 +24,7 @@ from crdtsync.hub.spec import Flow
 log = logging.getLogger("crdtsync.hub")
 
 JSON = "application/json"
+REPEATS_MAX = 5  # of one page in a row.  A record that is added meanwhile can push the last one to the next page
 RECORD_ARRAYS = ("data", "results", "items", "records", "value")
 PAGING_ADVICE = 'Set `paging` and `next` so that the hub reads all pages, or paging = "none" if there is only one'
 
@@ -72,12 +73,13 @@ class Poller:
     ) -> Iterator[tuple[Listed, str]]:
         """Like `pages`, for any call that lists the resource's records."""
         mark, number, count = url, 0, 0  # Brent's cycle detection, which needs no list of all URLs
-        is_whole, previous = url == self.url, list[Any]()
+        is_whole, previous, repeats = url == self.url, list[Any](), 0
         while url and (page := self._get(method, url, content)):
             if is_whole and not (number or page.records) and self._api.renew():
                 page = self._get(method, url, content) or page  # some APIs answer a revoked token with no records
             url, number, count = self._api.without_keys(self.paging.after(page)), number + 1, count + len(page.records)
-            if url == mark or (url and page.records and page.records == previous):
+            repeats = repeats + 1 if page.records and page.records == previous else 0
+            if url == mark or (url and repeats > REPEATS_MAX):
                 raise self.failure("repeats its pages. Check `paging`, `page_param` and `next`")
             previous = page.records
             if number & (number - 1) == 0:

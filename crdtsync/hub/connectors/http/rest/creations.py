@@ -15,7 +15,8 @@ class Creation(NamedTuple):
     token: str  # the idempotency key
     content: str  # a digest of the record
     marks: dict[str, str]  # by expression, digests of the values that would show a record to be this one
-    time: float  # after which the API cannot have got the request
+    began: float  # when the token was first sent
+    time: float  # since when the last attempt may still be under way in the API.  0: the API has answered it
     is_open: bool = True  # False: the writer has left it to a person
 
 
@@ -36,6 +37,10 @@ class Creations:
         """Raises Unavailable if the note cannot be made safe."""
         self.put(key, creation)
         self._notes.sync()
+
+    def leave_to_person(self, key: str) -> None:
+        if (creation := self.get(key)) is not None:
+            self.put(key, creation._replace(is_open=False))
 
     def end(self, key: str) -> None:
         if self.get(key) is None:

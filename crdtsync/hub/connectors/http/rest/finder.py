@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable, Iterator
 from typing import Any
 
+from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.connectors.http.calls import Call
 from crdtsync.hub.connectors.http.records import search
 from crdtsync.hub.connectors.http.rest import shape
 from crdtsync.hub.connectors.http.rest.resource import Record, Resource
@@ -38,15 +41,16 @@ class Finder:
         """
         if self._call is None:
             return self._in_index(values, is_repeat)
-        poller, alike = self._resource.poller, None
-        url, content = poller.url_of(self._call.target(key=values[0])), self._call.content(key=values[0])
-        for page, following in poller.pages_of(self._call.method, url, content):
-            found = {self.values_of(record) or (): self._resource.id_of(record) for record in page.records}
+        alike = None
+        for records, has_next in self._answers(self._call, values[0]):
+            found = self._ids_by_values(records)
             if values in found:
                 return found[values]
             alike = alike or _alike(found, values)
-            others = [each for each in found if not each or values[0].casefold() not in each[0].casefold()]
-            if following and others:
+            others = [
+                each for each in records if values[0].casefold() not in str(search(self.fields[0], each)).casefold()
+            ]
+            if has_next and others:
                 self._call = None
                 return self._in_index(values, is_repeat)
         return alike if is_repeat else None
@@ -54,27 +58,46 @@ class Finder:
     def finds(self, record: Record | None) -> bool:
         """Whether the look-up works, as far as one listed record can show."""
         values = self.values_of(record)
-        return values is None or self._call is None or self.find(values) is not None
+        if record is None or values is None or self._call is None or self._resource.is_deleted(record):
+            return True
+        return self.find(values) is not None
 
     def note(self, values: Values | None, id: str) -> None:
         """The hub has created a record."""
         if values and self._call is None:
             self._index[values] = id
 
+    def _answers(self, call: Call, key: str) -> Iterator[tuple[list[Any], bool]]:
+        """The records of each page, and whether another follows.  With the key in its path, a call is about one."""
+        resource, poller = self._resource, self._resource.poller
+        url = poller.url_of(call.target(key=key))
+        try:
+            if "{key" in call.path.partition("?")[0]:
+                yield [resource.record_at(call, url, key)], False
+            else:
+                for page, following in poller.pages_of(call.method, url, call.content(key=key)):
+                    yield page.records, bool(following)
+        except Unavailable as error:
+            raise Unavailable(f"The look-up with `find` has failed: {error}", retry_after=error.retry_after) from None
+
+    def _ids_by_values(self, records: Iterable[Any]) -> dict[Values, str]:
+        """Without the records that are marked as deleted."""
+        resource = self._resource
+        return {
+            values: id
+            for record in records
+            if (id := resource.id_of(record)) and (values := self.values_of(record)) and not resource.is_deleted(record)
+        }
+
     def _in_index(self, values: Values, is_repeat: bool) -> str | None:
         if is_repeat or time.monotonic() >= self._index_until:
             poller, started = self._resource.poller, time.monotonic()
-            self._index = {
-                each: id
-                for page, _ in poller.pages(poller.url)
-                for record in page.records
-                if (each := self.values_of(record)) and (id := self._resource.id_of(record))
-            }
+            self._index = self._ids_by_values(each for page, _ in poller.pages(poller.url) for each in page.records)
             self._index_until = time.monotonic() + INDEX_LIFE * (time.monotonic() - started)
-        return self._index.get(values) or (_alike(dict(self._index), values) if is_repeat else None)
+        return self._index.get(values) or (_alike(self._index, values) if is_repeat else None)
 
 
-def _alike(found: dict[Values, str | None], values: Values) -> str | None:
+def _alike(found: dict[Values, str], values: Values) -> str | None:
     def folded(each: Values) -> list[str]:
         return [text.strip().casefold() for text in each]
 

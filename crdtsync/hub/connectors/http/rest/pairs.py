@@ -76,8 +76,7 @@ class Pairs:
         keys, deadline = set(self._creations.recent()), time.monotonic() + WAIT_SECONDS
         while True:
             left = {key: each for key in keys if (each := self._creations.get(key))}
-            awaited = sorted(key for key, each in left.items() if each.is_open)
-            if not awaited or self._has_waited_enough(left[awaited[0]].token):
+            if not (awaited := self._still_awaited(left)):
                 return left
             if time.monotonic() > deadline:
                 raise Unavailable(
@@ -86,11 +85,15 @@ class Pairs:
                 )
             time.sleep(0.01)
 
-    def _has_waited_enough(self, token: str) -> bool:
-        awaited, since = self._notes.get(f"{self._prefix}awaited") or ("", 0)
-        if awaited != token:
-            self._notes.put(f"{self._prefix}awaited", [token, time.time()])
-        return bool(awaited == token and time.time() - since > HOLD_SECONDS)
+    def _still_awaited(self, creations: dict[str, Creation]) -> list[str]:
+        """The keys of those whose ids the writer may yet learn."""
+        tokens = {key: each.token for key, each in creations.items() if each.is_open and each.time}
+        name, now = f"{self._prefix}awaited", time.time()
+        noted = self._notes.get(name) or {}
+        since = {token: noted.get(token, now) for token in tokens.values()}
+        if since.keys() - noted.keys():
+            self._notes.put(name, since)
+        return sorted(key for key, token in tokens.items() if now - since[token] < HOLD_SECONDS)
 
     def _new_key(self, id: str, record: Record | None, unanswered: dict[str, Creation]) -> str:
         with self._shared.lock:

@@ -43,7 +43,8 @@ class Resource:
     def __init__(self, api: Api, poller: Poller, flow: Flow) -> None:
         self._api, self.poller, self.flow = api, poller, flow
         self.options: HttpOptions = flow.options
-        self.calls = self.options.calls(next(iter(shape.unique_fields(flow)), ""))
+        field = next(iter(shape.unique_fields(flow)), "key")
+        self.calls = self.options.calls(".".join(expressions.plain_path(field) or ["key"]))
         self._encode = msgspec.json.Encoder(decimal_format="number" if self.options.decimals == "number" else "string")
 
     def id_of(self, record: Any) -> str | None:
@@ -95,6 +96,22 @@ class Resource:
         if (record := self.record_in(response)) is None or self.id_of(record) != id:
             raise Unreadable(f"{where} did not send the record with that id. Check `read`, `record` and `id_field`.")
         return Reading(id, record, asked)
+
+    def record_at(self, call: Call, url: str, key: str) -> Record | None:
+        """For a `find` that answers with one record, or with 404.  Raises Unavailable."""
+        body = None if (content := call.content(key=key)) is None else jsontext.dumps(content)
+        headers = {"accept": JSON} | ({"content-type": JSON} if body else {})
+        response = self._api.request(call.method, url, headers=headers, body=body)
+        if response.status in GONE:
+            return None
+        if response.status != 200 or (record := self.record_in(response)) is None:
+            message = f"It answered {response.status}, without a record. Check it, `record` and the credentials."
+            raise Unavailable(message, retry_after=response.retry_after)
+        return record
+
+    def is_deleted(self, record: Record) -> bool:
+        """By `deleted_when`."""
+        return self.poller.event(record, 0).deleted
 
     def time_of_absence(self, response: Response, asked: float) -> float:
         """It is compared with the times of the record's changes, so it has to come from the same clock."""

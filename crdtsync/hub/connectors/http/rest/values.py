@@ -20,7 +20,7 @@ _sorted_json = msgspec.json.Encoder(order="sorted").encode
 
 
 def digest(value: Any) -> str:
-    """The same for the spellings of a number or a time.  Unlike a value, it may be stored: it has no personal data."""
+    """The same for the spellings of a number or a time.  It is stored in place of the value, which may be personal."""
     return hashlib.sha256(_sorted_json(_plain(jsontext.loads(jsontext.dumps(value))))).hexdigest()[:24]
 
 

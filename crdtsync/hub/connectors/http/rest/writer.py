@@ -28,6 +28,7 @@ from crdtsync.hub.connectors.httpclient import Response
 from crdtsync.hub.kit import expressions, jsontext
 from crdtsync.hub.spec import Flow
 
+IDEMPOTENCY_SECONDS = 23 * 3600  # APIs commonly keep such a key for a day
 REPORTED_MAX = 1000
 WHOLE_NUMBER = re.compile(r"0|[1-9][0-9]{0,17}")
 
@@ -101,8 +102,6 @@ class Writer:
         if self._options.accepts_ids and self._calls.read:
             id = str(search(self._options.id_field, write.key_data))
             id = id if self._resource.read(id).record is not None else None
-        elif self._pairs and unanswered and self._options.idempotency_header and not write.deleted:
-            return None  # the repeat's answer has the id
         else:
             id = self._look_up(write, unanswered)
         if id is not None:
@@ -131,7 +130,7 @@ class Writer:
             self._await_late_request(unanswered)
             self._creations.end(write.key)
         elif unanswered.is_open:
-            self._creations.put(write.key, unanswered._replace(is_open=False))
+            self._creations.leave_to_person(write.key)
             reason = f"{self._flow.system} has not answered the creation of this record, so its id is unknown."
             raise _Ended(Result("rejected", f"{reason} If it is there, delete it there. Then drop this letter."))
 
@@ -139,13 +138,15 @@ class Writer:
 
     def _create(self, write: Write) -> Result:
         record, earlier = self._whole(write), self._creations.get(write.key)
-        token = write.id
-        if earlier is not None:
+        token, began = write.id, time.time()
+        if is_repeat := earlier is not None and self._is_recognised(earlier):
+            assert earlier is not None
+            token, began = earlier.token, earlier.began
+        elif earlier is not None:
             self._allow_repeat(write, record, earlier)
-            token = earlier.token if earlier.is_open else token
         fields = self._finder.fields if self._finder.values_of(record) else map(_quoted, record)
         marks = {name: digest(search(name, record)) for name in fields} if self._pairs else {}
-        creation = Creation(write.id, token, digest(record), marks, time.time())
+        creation = Creation(write.id, token, digest(record), marks, began, time.time())
         if self._pairs is not None:
             self._pairs.forget(write.key)
         headers = {self._options.idempotency_header: token} if self._options.idempotency_header else {}
@@ -164,7 +165,7 @@ class Writer:
             self._creations.put(write.key, creation._replace(time=time.time()))
             raise
         if 200 <= response.status < 300 or response.status == 303:
-            return self._created(write, record, response, is_repeat=token != write.id)
+            return self._created(write, record, response, is_repeat=is_repeat)
         self._note_failure(write, creation, earlier, response)
         return self._outcome(self._calls.create, own_id, response)
 
@@ -186,10 +187,13 @@ class Writer:
         else:
             self._restore(write.key, earlier)
 
+    def _is_recognised(self, earlier: Creation) -> bool:
+        """Whether the API would take a repeat for one."""
+        is_recent = time.time() - earlier.began < IDEMPOTENCY_SECONDS
+        return bool(self._options.idempotency_header) and earlier.is_open and is_recent
+
     def _allow_repeat(self, write: Write, record: Record, earlier: Creation) -> None:
         """Return only if the creation may be sent again.  A look-up has not found the record."""
-        if self._options.idempotency_header and earlier.is_open:
-            return
         if self._finder.values_of(record) is not None:
             self._await_late_request(earlier)
             if self._options.accepts_ids or self._finder.finds(self._resource.first_record()):
@@ -220,7 +224,9 @@ class Writer:
         location = unquote(urlsplit(response.headers.get("location", "")).path.rstrip("/").rpartition("/")[2])
         id = self._resource.id_of(record) or (values and self._finder.find(values, is_repeat=True)) or location
         if not id and self._pairs is not None:
-            return Result("retry", "The answer to the creation has no id. Set `record` and `id_field`.")
+            self._creations.leave_to_person(write.key)
+            reason = f"{self._flow.system} has created the record, but its answer has no id."
+            return Result("rejected", f"{reason} Set `record` and `id_field`, or `unique`.")
         if self._pairs is not None:
             self._pairs.pair(write.key, id)
         self._creations.end(write.key)
@@ -231,7 +237,7 @@ class Writer:
             reason = f"{self._flow.system} has created the record under its own id, {id}."
             return Result("rejected", f"{reason} Delete it there, and remove `accepts_ids`.")
         if is_repeat:  # the answer may be that of the first attempt, which had other values
-            return self._update(replace(write, known={}), id) or Result("retry", "The new record has gone again.")
+            return self._update(write, id) or Result("retry", "The new record has gone again.")
         return self._applied(id, record)
 
     # -- updating and deleting
@@ -275,8 +281,8 @@ class Writer:
         record, event = reading.record, self._reader.event(reading)
         if event.deleted:
             return None if write.ref is None else Result("stale", event=event)
-        if record.keys() >= write.changed.keys() and all(
-            digest(record[n]) == digest(v) for n, v in write.changed.items()
+        if jsontext.dumps({name: record[name] for name in write.changed if name in record}) == jsontext.dumps(
+            write.changed
         ):
             return Result(event=event)
         # A value that only differs in its form is reported once, and then the hub has seen it.
@@ -309,7 +315,7 @@ class Writer:
         if response.status in GONE:
             # A repeat gets this answer, and so does a wrong path.
             reading = self._resource.read(id) if self._calls.read else None
-            if reading and reading.record is not None and not self._resource.poller.event(reading.record, 0).deleted:
+            if reading and reading.record is not None and not self._resource.is_deleted(reading.record):
                 return Result("rejected", f"`delete` answered {response.status} for the record {id}, which exists.")
         elif not 200 <= response.status < 300:
             return self._outcome(self._calls.delete, id, response)
