@@ -68,7 +68,7 @@ ARROWS = {
     "files": LEAVES,
     "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
     # Of the store, the public API only. A view reads no store.
-    "hub": LEAVES | {"listener", "__init__", "files", "query.views", "query.tokens"},
+    "hub": LEAVES | {"listener", "__init__", "files", "query.views", "query.tokens", "query.descriptions"},
     "web": PUBLIC | {"listener", "hub", "replication.peers"},
     "daemon": PUBLIC | {"listener", "hub", "web", "transport.descriptors"},
     "daemon.workers": PUBLIC | {"daemon", "hub", "storage.directory", "storage.filenames", "storage.util.atomic_file"},

@@ -41,6 +41,7 @@ from crdtsync.hub.runtime.roles import MERGE, heartbeat_interval
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import State
+from crdtsync.hub.tables.describer import describers, publish_names
 from crdtsync.hub.tables.keeper import with_table_keeper
 from crdtsync.hub.tables.references import reference_watchers
 from crdtsync.hub.tables.sequences import set_ranges, with_sequence_keeper
@@ -209,6 +210,7 @@ class Hub:
         note_new_references(pipeline.config, pipeline.state)
         note_addresses(pipeline.state, pipeline.routes)
         reconfiguration.publish(pipeline)
+        publish_names(pipeline.config, pipeline.state)
 
     def _follow_additions(self) -> None:
         """When any node's hub has added to the file, end all tasks, so that they start again with the additions."""
@@ -352,7 +354,7 @@ class Hub:
         compounds = WholeDocuments(pipeline.config, pipeline.state)
         outbound = OutboundFlows(pipeline, context, role, source, self._exchange, extend, compounds)
         deliveries = {name: each for name, each in outbound.deliveries.items() if each.route.is_comparable}
-        workers = [*source.workers.values(), *outbound.workers]
+        workers = [*describers(context, role), *source.workers.values(), *outbound.workers]
         if self.partitions is not None and (joint := layout.joint_flows(pipeline.config, role)):
             writer = JointWriter(context, self.partitions.exchange, role, joint).worker
             writer.has_record = self.partitions.has_record
