@@ -513,6 +513,13 @@ class BackupDamaged(EnvironmentFault):
     exit_code = 5
 
 
+class CannotDecrypt(EnvironmentFault):
+    """A file is encrypted with age, and no identity was given, none fits, or the file is cut short or changed."""
+
+    hint = "Pass the file that has its secret key with --identity."
+    exit_code = 5
+
+
 class BackupExpired(EnvironmentFault):
     """A backup was aborted: it took longer than ``backup_time_max``, or the row table had to grow while it ran."""
 

@@ -11,6 +11,7 @@ from crdtsync.backup.content import Section
 from crdtsync.backup.reader import Backup
 from crdtsync.clocks.tokens import make_token
 from crdtsync.clocks.vector import Clock, covers
+from crdtsync.encryption import Keys
 from crdtsync.errors import BackupMismatch, CrdtsyncError
 
 Path = str | os.PathLike[str]
@@ -24,11 +25,12 @@ def as_list(paths: Path | Sequence[Path]) -> list[Path]:
 class Chain:
     """Backups in the order in which they must be applied. Each file stays closed until its rows are read."""
 
-    def __init__(self, paths: Sequence[Path]) -> None:
-        """Order `paths`, given in any order. Raises BackupMismatch, BackupDamaged, UnsupportedFormat, OSError."""
+    def __init__(self, paths: Sequence[Path], keys: Keys = ()) -> None:
+        """Order `paths`, given in any order. Raises BackupMismatch, and the errors of `Backup`."""
         if not paths:
             raise BackupMismatch("No backup file was given.")
-        self.backups = _in_order([_read_header(path) for path in paths])
+        self.keys = keys
+        self.backups = _in_order([_read_header(path, keys) for path in paths])
 
     @property
     def last(self) -> Backup:
@@ -36,9 +38,9 @@ class Chain:
         return self.backups[-1]
 
 
-def _read_header(path: Path) -> Backup:
+def _read_header(path: Path, keys: Keys) -> Backup:
     """Read a backup's header and sections, then close it: a long chain could exhaust the file descriptors."""
-    with Backup(path) as backup:
+    with Backup(path, keys) as backup:
         return backup
 
 
@@ -104,14 +106,14 @@ class Link(NamedTuple):
         return other.id == self.parent if self.parent else other.state == self.base
 
 
-def lineage(since: Path, folders: Iterable[Path]) -> set[str]:
+def lineage(since: Path, folders: Iterable[Path], keys: Keys = ()) -> set[str]:
     """Return the ids of the backup `since` and of all its ancestors that can be found in `folders`.
 
     If `since` is a str, it is the backup's token, not its path. Raises BackupDamaged, UnsupportedFormat, OSError if
     `since` cannot be read.
     """
-    candidates = [link for folder in folders for link in _links(folder)]
-    left = [link for link in candidates if link.token == since] if isinstance(since, str) else [_link(since)]
+    candidates = [link for folder in folders for link in _links(folder, keys)]
+    left = [link for link in candidates if link.token == since] if isinstance(since, str) else [_link(since, keys)]
     found: set[str] = set()
     while left:
         link = left.pop()
@@ -121,14 +123,14 @@ def lineage(since: Path, folders: Iterable[Path]) -> set[str]:
     return found
 
 
-def _links(folder: Path) -> Iterator[Link]:
+def _links(folder: Path, keys: Keys) -> Iterator[Link]:
     for name in os.listdir(folder):
         with contextlib.suppress(CrdtsyncError, OSError):  # skip files that are not backups
-            yield _link(os.path.join(folder, name))
+            yield _link(os.path.join(folder, name), keys)
 
 
-def _link(path: Path) -> Link:
-    backup = _read_header(path)
+def _link(path: Path, keys: Keys) -> Link:
+    backup = _read_header(path, keys)
     header, base = backup.header, {section.name: section.base for section in backup.sections if section.flat_base}
     state = make_token(header.cluster, {section.name: section.clock for section in backup.sections})
     return Link(header.id, header.token, header.parent, make_token(header.cluster, base) if base else "", state)

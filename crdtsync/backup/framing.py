@@ -82,11 +82,10 @@ class RecordReader:
         """Return an error that reports the problem `what` at the current record."""
         return BackupDamaged(f"{self.path}: record {self.records + 1} at byte {self.offset:,}: {what}.")
 
-    def reopen(self) -> BinaryIO:
-        """Reopen the file at the current offset. If it has been replaced, the checksum chain will fail."""
-        self._file = open(self.path, "rb")  # noqa: SIM115 - closed by the caller
-        self._file.seek(self.offset)
-        return self._file
+    def go_on_in(self, file: BinaryIO) -> None:
+        """Continue at the current offset in the reopened file. If it has been replaced, the checksum chain fails."""
+        self._file = file
+        self._read(self.offset)  # only the header and the contents, and a decrypted file cannot seek
 
     def _read(self, length: int) -> bytes:
         data = self._file.read(length)

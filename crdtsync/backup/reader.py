@@ -12,6 +12,7 @@ import msgspec
 from crdtsync.backup import content, framing
 from crdtsync.backup.content import Header, Section, Summary
 from crdtsync.config import Config
+from crdtsync.encryption import Keys, open_plaintext
 from crdtsync.errors import BackupDamaged, CrdtsyncError
 from crdtsync.kernels import keys_unpack
 from crdtsync.rows.packed import PackedRows
@@ -43,14 +44,17 @@ class Backup:
     sections: list[Section]
     config: Config
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
-        """Open the file and read its header and sections. Raises BackupDamaged, UnsupportedFormat, OSError."""
-        self.path = os.fspath(path)
+    def __init__(self, path: str | os.PathLike[str], keys: Keys = ()) -> None:
+        """Open the file and read its header and sections. `keys` are the identities for an encrypted one.
+
+        Raises BackupDamaged, CannotDecrypt, UnsupportedFormat, OSError.
+        """
+        self.path, self._keys = os.fspath(path), keys
         if not stat.S_ISREG(os.stat(self.path).st_mode):  # reading a pipe or a device could block forever
             raise BackupDamaged(f"{self.path} is not a crdtsync backup: it is not a regular file.")
-        self._file: BinaryIO = open(self.path, "rb")  # noqa: SIM115 - closed by close()
+        self._file: BinaryIO = open_plaintext(self.path, keys)
         try:
-            self.bytes = os.fstat(self._file.fileno()).st_size
+            self.bytes = os.stat(self.path).st_size
             self._records = framing.RecordReader(self._file, self.path, self.bytes)
             self._read_head()
         except BaseException:
@@ -106,10 +110,11 @@ class Backup:
     def parts(self) -> Iterator[Rows | Kept]:
         """Yield the records that follow the contents. The file is fully verified only once the iterator is exhausted.
 
-        Raises BackupDamaged.
+        Raises BackupDamaged, CannotDecrypt.
         """
         if self._file.closed:
-            self._file = self._records.reopen()
+            self._file = open_plaintext(self.path, self._keys)
+            self._records.go_on_in(self._file)
         at, ended = 0, False  # the current section, and whether its last key range has ended
         while True:
             record = self._records.next()
@@ -202,10 +207,10 @@ class Backup:
         self.close()
 
 
-def read_summary(path: str | os.PathLike[str]) -> Summary:
+def read_summary(path: str | os.PathLike[str], keys: Keys = ()) -> Summary:
     """Return the summary of the backup at `path` from its header alone, so `rows` and `kept` are 0.
 
-    Raises BackupDamaged, UnsupportedFormat, OSError.
+    Raises BackupDamaged, CannotDecrypt, UnsupportedFormat, OSError.
     """
-    with Backup(path) as backup:
+    with Backup(path, keys) as backup:
         return backup.summary()

@@ -32,6 +32,7 @@ from crdtsync.backup.reader import Backup, Rows
 from crdtsync.backup.workers import chains_of_workers, without_workers_files
 from crdtsync.backup.writer import Progress
 from crdtsync.config import Config
+from crdtsync.encryption import Keys
 from crdtsync.errors import BackupMismatch, CrdtsyncError, DiskFull, FileThere
 from crdtsync.membership import leases
 from crdtsync.membership.clusters import restored_id
@@ -72,6 +73,7 @@ def restore(
     force: bool = False,
     progress: Progress | None = None,
     without_workers: bool = False,
+    keys: Keys = (),
 ) -> Restored:
     """Build a store in `directory` from a full backup and the incremental backups that follow it.
 
@@ -84,15 +86,16 @@ def restore(
     - `progress`: called with the bytes read and the total bytes of the current file.
     - `without_workers`: leave out the partitions of the node's workers. By default their files must be beside the
       node's, and the new store gets all of it.
+    - `keys`: for encrypted files, what `crdtsync.encryption.identities` returns.
 
     Raises FileThere, BackupMismatch, BackupDamaged, UnsupportedFormat, StoreInUse, ForeignDirectory, InvalidKey,
-    DiskFull, OSError.
+    CannotDecrypt, DiskFull, OSError.
     """
     if name:
         check_name(name, "A node name", BUCKET_MAX)
     target = check_path(directory)
     with ExitStack() as held:
-        chain = Chain(without_workers_files(as_list(paths)))
+        chain = Chain(without_workers_files(as_list(paths)), keys)
         workers = [] if without_workers else chains_of_workers(chain)
         make_directory(target)
         fresh = not (target / LOCK).exists()

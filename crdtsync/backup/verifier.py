@@ -11,7 +11,8 @@ from crdtsync.backup.chain import Chain, Path, as_list
 from crdtsync.backup.content import Summary
 from crdtsync.backup.reader import Backup, Rows
 from crdtsync.backup.writer import Progress
-from crdtsync.errors import BackupDamaged, CrdtsyncError
+from crdtsync.encryption import Keys
+from crdtsync.errors import BackupDamaged, CannotDecrypt, CrdtsyncError
 from crdtsync.kernels import rows_digest
 
 
@@ -38,19 +39,19 @@ class Report(msgspec.Struct):
         return [*problems, *(f"note   {note}" for note in self.notes)]
 
 
-def verify(paths: Path | Sequence[Path], progress: Progress | None = None) -> Report:
+def verify(paths: Path | Sequence[Path], progress: Progress | None = None, keys: Keys = ()) -> Report:
     """Verify the backups at `paths`, and that they form a chain if there are several. Changes nothing.
 
-    `progress` is called with the bytes read and the total bytes of the current file. Corruption is returned in the
-    report. Raises OSError.
+    `progress` is called with the bytes read and the total bytes of the current file. `keys` are for encrypted
+    files, from `crdtsync.encryption.identities`. Corruption is returned in the report. Raises OSError.
     """
     files = as_list(paths)
     report = Report()
     for path in files:
-        _verify_file(path, report, progress)
+        _verify_file(path, report, progress, keys)
     if report.ok and (len(files) > 1 or not report.backups[0].incremental):
         try:
-            report.notes.append(_describe_chain(Chain(files)))
+            report.notes.append(_describe_chain(Chain(files, keys)))
         except CrdtsyncError as error:
             report.problems.append(error.message)
     elif report.ok:
@@ -58,13 +59,13 @@ def verify(paths: Path | Sequence[Path], progress: Progress | None = None) -> Re
     return report
 
 
-def _verify_file(path: Path, report: Report, progress: Progress | None) -> None:
+def _verify_file(path: Path, report: Report, progress: Progress | None, keys: Keys) -> None:
     try:
-        with Backup(path) as backup:
+        with Backup(path, keys) as backup:
             _read_all(backup, report, progress)
             summary = backup.summary()
     except CrdtsyncError as error:
-        report.problems.append(error.message)
+        report.problems.append(f"{error.message} {error.hint}" if isinstance(error, CannotDecrypt) else error.message)
         return
     report.backups.append(summary)
     kind = "incremental" if summary.incremental else "full"

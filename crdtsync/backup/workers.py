@@ -44,7 +44,7 @@ def chains_of_workers(chain: Chain) -> list[Chain]:
             if not file.exists():
                 text = f"{file} is missing. It has the partitions that the worker {name} held."
                 raise BackupMismatch(text, hint="Keep the files of a backup together, and rename them alike.")
-        chains.append(Chain(files))
+        chains.append(Chain(files, chain.keys))
         theirs = chains[-1].last.header
         if (theirs.node, theirs.cluster) != (name, ours.cluster) or theirs.created < ours.created:
             raise BackupMismatch(f"{chains[-1].last.path} was not made together with {chain.last.path}.")

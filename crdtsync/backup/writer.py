@@ -11,14 +11,17 @@ import os
 import secrets
 from collections.abc import Callable, Generator, Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
+
+import msgspec
 
 from crdtsync.backup import content, framing
 from crdtsync.backup.chain import lineage
 from crdtsync.backup.content import Header, Section, Summary, flat
 from crdtsync.backup.reader import read_summary
 from crdtsync.clocks.vector import Clock, covers
-from crdtsync.errors import BackupMismatch, CrdtsyncError, FileThere, MembershipMisuse, StartingOver
+from crdtsync.encryption import Keys, encrypting
+from crdtsync.errors import BackupMismatch, CannotDecrypt, CrdtsyncError, FileThere, MembershipMisuse, StartingOver
 from crdtsync.kernels import CELL, row_kind, row_log_dots
 from crdtsync.membership.leases import FILE as LEASES
 from crdtsync.membership.leases import LEASE_DEFAULT, Lease
@@ -228,6 +231,7 @@ def write_file(
     force: bool,
     progress: Progress | None,
     check: Callable[[Path], None] = lambda partial: None,
+    to: Keys = (),
 ) -> Summary:
     """Write a backup stream to `path` with `write_pieces`. Also raises any error from reading the snapshot."""
 
@@ -237,9 +241,9 @@ def write_file(
             if progress is not None:
                 progress(stream.rows_read, stream.total)
 
-    write_pieces(with_progress(), path, force, check)
+    write_pieces(with_progress(), path, force, check, to)
     assert stream.summary is not None, "the stream has been read to its end"
-    return stream.summary
+    return msgspec.structs.replace(stream.summary, bytes=os.stat(path).st_size) if to else stream.summary
 
 
 def write_pieces(
@@ -247,18 +251,24 @@ def write_pieces(
     path: str | os.PathLike[str],
     force: bool,
     check: Callable[[Path], None] = lambda partial: None,
+    to: Keys = (),
 ) -> None:
-    """Write `pieces` to `path` atomically and durably.
+    """Write `pieces` to `path` atomically and durably, encrypted `to` these recipients if there are any.
 
     `check` is called with the complete file under its temporary name, and may reject it by raising. Raises FileThere
     (unless `force` is set), DiskFull, OSError.
     """
+
+    def write(file: BinaryIO) -> None:
+        with encrypting(file, to) as plain:
+            plain.writelines(pieces)
+
     target = Path(path)
     check_free(target, force)
-    atomic_file.write_atomically(target, force, lambda file: file.writelines(pieces), check)
+    atomic_file.write_atomically(target, force, write, check)
 
 
-def check_free(target: Path, force: bool, since: str | os.PathLike[str] | None = None) -> None:
+def check_free(target: Path, force: bool, since: str | os.PathLike[str] | None = None, keys: Keys = ()) -> None:
     """Raise FileThere if `target` exists and must not be overwritten.
 
     `since` is the parent of the new backup, as a path or (if a str) a token. Even `force` does not overwrite it or its
@@ -269,9 +279,12 @@ def check_free(target: Path, force: bool, since: str | os.PathLike[str] | None =
     if not since or not target.exists():
         return
     try:
-        replaced = read_summary(target).id
+        replaced = read_summary(target, keys).id
+    except CannotDecrypt:
+        text = f"{target} is encrypted, and may be a backup that the new one has to build on."
+        raise FileThere(text, hint="Choose another path, or pass --identity.") from None
     except CrdtsyncError:  # not a restorable backup
         return
     folders = {target.parent, *(() if isinstance(since, str) else (Path(since).parent,))}
-    if replaced in lineage(since, folders):
+    if replaced in lineage(since, folders, keys):
         raise FileThere(f"{target} is a backup that the new one has to build on.", hint="Choose another path.")

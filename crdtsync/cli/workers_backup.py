@@ -14,7 +14,8 @@ from crdtsync.backup.reader import Backup
 from crdtsync.backup.workers import chains_of_workers, file_of_worker, without_workers_files, workers_in
 from crdtsync.backup.writer import Progress, check_free
 from crdtsync.daemon.workers.directory import WorkersDirectory
-from crdtsync.errors import BackupMismatch, CrdtsyncError, Unavailable
+from crdtsync.encryption import Keys
+from crdtsync.errors import BackupMismatch, CannotDecrypt, CrdtsyncError, Unavailable
 from crdtsync.membership.placement import partition_patterns
 from crdtsync.membership.workers import worker_number
 from crdtsync.support.portable import sync_directory
@@ -33,6 +34,7 @@ def create_with_workers(
     force: bool,
     create_one: CreateOne,
     holdings: Callable[[], object],
+    keys: Keys,
 ) -> dict[Path, Summary]:
     """Back up a node and then its workers. No file appears until all are made.
 
@@ -41,12 +43,12 @@ def create_with_workers(
     made: dict[Path, Summary] = {}
     suffix = f".{secrets.token_hex(4)}.new"
     try:
-        check_free(file, force, base or since)
+        check_free(file, force, base or since, keys)
         before = holdings()
         made[file] = create_one(directory, Path(f"{file}{suffix}"), since)
-        for number in map(worker_number, _workers_in(Path(f"{file}{suffix}"))):
+        for number in map(worker_number, _workers_in(Path(f"{file}{suffix}"), keys)):
             target, its_base = file_of_worker(file, number), _base_of(number, since, base)
-            check_free(target, force, its_base)
+            check_free(target, force, its_base, keys)
             its_directory, its_since = (
                 WorkersDirectory(directory).of(number),
                 None if its_base is None else str(its_base),
@@ -63,8 +65,8 @@ def create_with_workers(
     return made
 
 
-def _workers_in(file: Path) -> list[str]:
-    with Backup(file) as backup:
+def _workers_in(file: Path, keys: Keys) -> list[str]:
+    with Backup(file, keys) as backup:
         return workers_in(backup.header)
 
 
@@ -80,45 +82,47 @@ def _base_of(number: int, since: str | None, base: Path | None) -> Path | None:
     return file_of_worker(base, number)
 
 
-def verify_with_workers(files: Sequence[Path], progress: Progress | None) -> Report:
+def verify_with_workers(files: Sequence[Path], progress: Progress | None, keys: Keys) -> Report:
     """Verify the files of a node, and those of its workers."""
     own = [Path(file) for file in without_workers_files(files)]
-    report = verify(own, progress)
+    report = verify(own, progress, keys)
     if not report.ok:
         return report
     try:
         if len(own) == 1 and report.backups[0].incremental:  # there is no chain to check
-            groups = [[file_of_worker(own[0], worker_number(name))] for name in _workers_in(own[0])]
+            groups = [[file_of_worker(own[0], worker_number(name))] for name in _workers_in(own[0], keys)]
         else:
-            groups = [_files_of(chain) for chain in chains_of_workers(Chain(own))]
+            groups = [_files_of(chain) for chain in chains_of_workers(Chain(own, keys))]
     except CrdtsyncError as error:
         report.problems.append(error.message)
         return report
     for group in groups:
-        theirs = verify(group, progress)
+        theirs = verify(group, progress, keys)
         report.problems += theirs.problems
         report.notes += theirs.notes
         report.backups += theirs.backups
     return report
 
 
-def chains_to_merge(files: Sequence[Path], operator: AdminClient) -> list[list[Path]]:
+def chains_to_merge(files: Sequence[Path], operator: AdminClient, keys: Keys) -> list[list[Path]]:
     """Return the files of a node and of each of its workers. Raises BackupMismatch unless the node can take all."""
     own = [Path(file) for file in without_workers_files(files)]
-    if not any(_has_partitions(file) for file in own):
+    if not any(_has_partitions(file, keys) for file in own):
         return [own]
     status = operator.status()
     if len((status.get("workers") or {}).get("each", ())) > 1:
         text = f"The backup has partitions, and those of {status['node']} are divided among its workers."
         raise BackupMismatch(text, hint="Run `crdtsync workers 1`, merge the backup, and then add the workers again.")
-    return [*(_files_of(chain) for chain in chains_of_workers(Chain(own))), own]
+    return [*(_files_of(chain) for chain in chains_of_workers(Chain(own, keys))), own]
 
 
-def _has_partitions(file: Path) -> bool:
+def _has_partitions(file: Path, keys: Keys) -> bool:
     """Return whether a backup or its workers' files have partitions. The node reports a file that cannot be read."""
     try:
-        with Backup(file) as backup:
+        with Backup(file, keys) as backup:
             return bool(workers_in(backup.header) or partition_patterns(each.name for each in backup.sections))
+    except CannotDecrypt:
+        raise
     except CrdtsyncError:
         return False
 

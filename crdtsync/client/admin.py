@@ -16,6 +16,7 @@ from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.retry import Call
 from crdtsync.client.sync.connection import connection_of
 from crdtsync.config import milliseconds
+from crdtsync.encryption import Keys, open_plaintext
 from crdtsync.errors import BadFrame, DeadlineExceeded, Unreachable
 from crdtsync.transport.pb import admin_pb2 as pb
 
@@ -114,11 +115,11 @@ class AdminClient:
             for data in self._conn.answers(self._conn.caller.nodes.current, SERVICE + "Backup", request):
                 yield read(pb.BackupChunk, data).data
 
-    def merge(self, paths: Sequence[Path], on_progress: Callable[[int], None]) -> dict[str, int]:
-        """Merge backup files into the node. `on_progress` receives the number of bytes sent so far."""
+    def merge(self, paths: Sequence[Path], on_progress: Callable[[int], None], keys: Keys = ()) -> dict[str, int]:
+        """Merge backup files into the node, decrypted with `keys`. `on_progress` receives the bytes sent so far."""
         self.unanswered = True
         with self._stream_errors():
-            chunks = _chunks(paths, on_progress)
+            chunks = _chunks(paths, on_progress, keys)
             answer = self._conn.answer(self._conn.caller.nodes.current, SERVICE + "Restore", chunks)
         self.unanswered = False
         return _read_json(read(pb.RestoreResponse, answer).json, dict[str, int])
@@ -183,11 +184,11 @@ def _read_json(text: str, kind: type[T]) -> T:
         raise BadFrame(f"The node returned unexpected JSON: {error}.") from None
 
 
-def _chunks(paths: Sequence[Path], on_progress: Callable[[int], None]) -> Iterator[bytes]:
+def _chunks(paths: Sequence[Path], on_progress: Callable[[int], None], keys: Keys) -> Iterator[bytes]:
     """Yield the files as Restore requests, each file ending with a `last` chunk."""
     sent = 0
     for path in paths:
-        with path.open("rb") as file:
+        with open_plaintext(path, keys) as file:
             while data := file.read(CHUNK):
                 yield pb.RestoreChunk(data=data).SerializeToString()
                 sent += len(data)

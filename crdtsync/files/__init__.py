@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO
 
+from crdtsync import encryption
 from crdtsync.errors import ExtraMissing
 from crdtsync.files.delimited import CsvTable
 from crdtsync.files.ndjson import NdjsonTable
@@ -30,6 +31,7 @@ __all__ = ["Layout", "Reading", "Row", "Table", "UnreadableFile", "needing_extra
 ZIP, PARQUET = b"PK\x03\x04", b"PAR1\x15"
 PIPED_MAX = 256 << 20  # xlsx and Parquet are read from their end, so from a pipe they are held in memory
 REFUSED = {
+    encryption.MAGICS: "encrypted with age. Give its identity file",
     (b"\xd0\xcf\x11\xe0",): "an old .xls workbook, or one with a password. Save it as xlsx or CSV, without a password",
     (b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh9"): "compressed, but not with gzip. Unpack it",
 }
@@ -41,13 +43,15 @@ def open_table(file: BinaryIO, name: str, layout: Layout) -> Table:
     Raises UnreadableFile, or ExtraMissing for xlsx and Parquet.
     """
     stream = Stream(file)
-    table = _open(stream, name.lower().removesuffix(".gz"), layout)
+    table = _open(stream, name.lower().removesuffix(encryption.SUFFIX).removesuffix(".gz"), layout)
     stream.commit()
     return as_shop_export(table, layout) if layout.shops and not layout.verbatim else table
 
 
 def _open(stream: Stream, name: str, layout: Layout) -> Table:
     magic = head_of(stream.chunks(), 8)
+    if any(each.startswith(magic) for each in encryption.MAGICS):  # a pipe is not read further than it has to be
+        magic = head_of(stream.chunks(), encryption.HEAD_BYTES)
     for prefixes, advice in REFUSED.items():
         if magic.startswith(prefixes):
             raise UnreadableFile(f"The file is {advice}.")

@@ -7,21 +7,26 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 import msgspec
 from click.core import ParameterSource
 
+from crdtsync.cli.key_options import check_name, encrypt_to_option, identity_option
 from crdtsync.cli.options import ADMIN_SOCKET, FilePath, Remote, operator_options, output_option
 from crdtsync.cli.output import Printer
 from crdtsync.daemon.escape import safe
+from crdtsync.encryption import Keys, is_encrypted, new_key_pair
 from crdtsync.errors import BackupMismatch, InvalidToken, StoreInUse, Unreachable
 from crdtsync.membership.workers import FOLDER as WORKERS_FOLDER
 
 if TYPE_CHECKING:
+    from crdtsync import Node
     from crdtsync.backup import Summary
+    from crdtsync.backup.writer import Stream
     from crdtsync.client.admin import AdminClient
 
 INVALID = 5  # exit status: a backup is corrupt, or the backups do not form a chain
@@ -41,15 +46,35 @@ def command() -> None:
 # ---- create
 
 
+class Sealing(NamedTuple):
+    """The keys of `backup create`. Both are empty without encryption."""
+
+    to: Keys  # the recipients of the new files
+    keys: Keys  # the identities that read those and their parents
+
+    @classmethod
+    def of(cls, recipients: Keys, keys: Keys) -> Sealing:
+        """Add a key pair that lasts for this command, so that it can verify its files without the user's secret."""
+        if not recipients:
+            return cls((), keys)
+        recipient, identity = new_key_pair()
+        return cls([*recipients, recipient], [identity, *keys])
+
+
 @command.command("create")
 @click.argument("paths", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="[DIR] FILE")
 @click.option("--since", metavar="PARENT", help="Make an incremental backup on top of this backup file or token.")
 @click.option("--force", is_flag=True, help="Overwrite FILE.")
+@encrypt_to_option
+@identity_option
 @operator_options
-def create(remote: Remote, paths: tuple[Path, ...], since: str | None, force: bool) -> None:
+def create(
+    remote: Remote, paths: tuple[Path, ...], since: str | None, force: bool, recipients: Keys, keys: Keys
+) -> None:
     """Back up a node to FILE.
 
     DIR is the node's data directory; the node may be running or stopped. Without DIR, name a running node with --node.
+    With --encrypt-to, a PARENT that is an encrypted file needs --identity; its token does not.
     """
     if len(paths) > 2:
         raise click.UsageError("Too many arguments: expected [DIR] FILE.")
@@ -58,12 +83,14 @@ def create(remote: Remote, paths: tuple[Path, ...], since: str | None, force: bo
         raise click.UsageError(f"{safe(str(directory[0]))} is not a directory.")
     if directory and click.get_current_context().get_parameter_source("node") == ParameterSource.COMMANDLINE:
         raise click.UsageError("Pass either DIR or --node, not both.")
+    check_name(file, recipients)
+    sealing = Sealing.of(recipients, keys)
     if directory:
-        made = _create_on_this_machine(directory[0], file, since, force, remote)
+        made = _create_on_this_machine(directory[0], file, since, force, remote, sealing)
     elif len(remote.nodes) == 1 and Path(remote.nodes[0], WORKERS_FOLDER).is_dir():
-        made = _create_on_this_machine(Path(remote.nodes[0]), file, since, force, remote)
+        made = _create_on_this_machine(Path(remote.nodes[0]), file, since, force, remote, sealing)
     else:
-        made = {file: _create_remote(remote, file, since, force)}
+        made = {file: _create_remote(remote, file, since, force, sealing)}
     summary, *workers = made.values()
     kind = "incremental" if summary.incremental else "full"
     lines = [f"{path}: {kind} backup {one.id}, {one.rows:,} rows, {one.bytes:,} bytes." for path, one in made.items()]
@@ -76,15 +103,15 @@ def create(remote: Remote, paths: tuple[Path, ...], since: str | None, force: bo
 
 
 def _create_on_this_machine(
-    directory: Path, file: Path, since: str | None, force: bool, remote: Remote
+    directory: Path, file: Path, since: str | None, force: bool, remote: Remote, sealing: Sealing
 ) -> dict[Path, Summary]:
     """Back up a data directory and those of its workers. Return the files, the node's first."""
     if not (directory / WORKERS_FOLDER).is_dir():
-        return {file: _create_from_directory(directory, file, since, force, remote)}
+        return {file: _create_from_directory(directory, file, since, force, remote, sealing)}
     from crdtsync.cli.workers_backup import create_with_workers
 
     def create_one(each: Path, target: Path, base: str | None) -> Summary:
-        return _create_from_directory(each, target, base, True, remote, without_workers=True)
+        return _create_from_directory(each, target, base, True, remote, sealing, without_workers=True)
 
     def holdings() -> object:
         try:
@@ -93,7 +120,7 @@ def _create_on_this_machine(
         except (ConnectionError, Unreachable):  # the node is not running
             return None
 
-    return create_with_workers(directory, file, since, _file_of(since), force, create_one, holdings)
+    return create_with_workers(directory, file, since, _file_of(since), force, create_one, holdings, sealing.keys)
 
 
 def _local(directory: Path, remote: Remote) -> Remote:
@@ -102,35 +129,58 @@ def _local(directory: Path, remote: Remote) -> Remote:
 
 
 def _create_from_directory(
-    directory: Path, file: Path, since: str | None, force: bool, remote: Remote, without_workers: bool = False
-) -> Summary:
+    directory: Path, file: Path, since: str | None, force: bool, remote: Remote, sealing: Sealing,
+    without_workers: bool = False,
+) -> Summary:  # fmt: skip
     """Back up a data directory: open it directly, or go through the node that has it open."""
     from crdtsync import open as open_node
     from crdtsync.backup.writer import check_free, write_file
     from crdtsync.storage.directory import Directory
 
     parent = _file_of(since)
-    check_free(file, force, parent or since)
+    check_free(file, force, parent or since, sealing.keys)
     try:
         Directory(directory, create=False).close()  # a mistyped path must not create a new store
         with (
             open_node(directory) as node,
-            node.backup_stream(since=parent or since) as stream,
+            _stream_of(node, parent or since, sealing.keys) as stream,
             _progress("rows") as advance,
         ):
-            return write_file(stream, file, force, advance, _check_bounds)
+            return write_file(stream, file, force, advance, partial(_check_bounds, keys=sealing.keys), sealing.to)
     except StoreInUse as error:
         if not (directory / ADMIN_SOCKET).is_socket():
             error.hint = "Omit DIR and pass the running node's --admin address with --node."
             raise
-    return _create_remote(_local(directory, remote), file, since, force, without_workers)
+    return _create_remote(_local(directory, remote), file, since, force, sealing, without_workers)
 
 
-def _check_bounds(partial: Path) -> None:
+def _stream_of(node: Node, since: Path | str | None, keys: Keys) -> Stream:
+    """A node has no keys, so it gets the token of an encrypted parent."""
+    if isinstance(since, Path):
+        with since.open("rb") as file:
+            is_sealed = is_encrypted(file)
+        if is_sealed:
+            token, parent = _base_in(since, keys, lambda: node.status()["cluster"])
+            return node.backup_stream(since=token, parent=parent)
+    return node.backup_stream(since=since)
+
+
+def _base_in(file: Path, keys: Keys, cluster_now: Callable[[], str]) -> tuple[str, str]:
+    """Return the token and the id of a parent. A restored cluster has another id, which the token has to carry."""
+    from crdtsync.backup.reader import Backup
+    from crdtsync.clocks.tokens import make_token
+
+    with Backup(file, keys) as before:
+        clocks = {section.name: section.clock for section in before.sections}
+    cluster = cluster_now()
+    return make_token(int(cluster, 16), clocks) if cluster else before.header.token, before.header.id
+
+
+def _check_bounds(written: Path, keys: Keys) -> None:
     """Verify the new backup. The store was opened with default settings, so its rows may exceed the recorded limits."""
     from crdtsync.backup import verify
 
-    for problem in verify(partial).problems:
+    for problem in verify(written, keys=keys).problems:
         hint = "If the cluster has non-default settings, start the node with them and back it up while it runs."
         raise BackupMismatch(f"The backup would not be restorable: {problem}", hint=hint)
 
@@ -149,32 +199,27 @@ def _file_of(since: str | None) -> Path | None:
 
 
 def _create_remote(
-    remote: Remote, file: Path, since: str | None, force: bool, without_workers: bool = False
+    remote: Remote, file: Path, since: str | None, force: bool, sealing: Sealing, without_workers: bool = False
 ) -> Summary:
     """Back up a running node through its Admin service."""
     from crdtsync.backup import verify
-    from crdtsync.backup.reader import Backup
     from crdtsync.backup.writer import check_free, write_pieces
-    from crdtsync.clocks.tokens import make_token
 
     found: list[Summary] = []
 
-    def check(partial: Path) -> None:
-        report = verify(partial)
+    def check(written: Path) -> None:
+        report = verify(written, keys=sealing.keys)
         report.refuse()
         found.append(report.backups[0])
 
     parent_file = _file_of(since)
-    check_free(file, force, parent_file or since)
+    check_free(file, force, parent_file or since, sealing.keys)
     token, parent = since or "", ""
-    if parent_file is not None:
-        with Backup(parent_file) as before:
-            token, parent = before.header.token, before.header.id
-            clocks = {section.name: section.clock for section in before.sections}
     with remote.operator() as operator, _progress("bytes") as advance:
-        if parent and (cluster := operator.status()["cluster"]):  # a restored cluster has a different id
-            token = make_token(int(cluster, 16), clocks)
-        write_pieces(_with_progress(operator.backup(token, parent, without_workers), advance), file, force, check)
+        if parent_file is not None:
+            token, parent = _base_in(parent_file, sealing.keys, lambda: operator.status()["cluster"])
+        pieces = _with_progress(operator.backup(token, parent, without_workers), advance)
+        write_pieces(pieces, file, force, check, sealing.to)
     return found[0]
 
 
@@ -192,8 +237,9 @@ def _with_progress(chunks: Iterator[bytes], advance: OnProgress | None) -> Itera
 
 @command.command("verify")
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
+@identity_option
 @output_option
-def verify(files: tuple[Path, ...], output: str) -> int:
+def verify(files: tuple[Path, ...], keys: Keys, output: str) -> int:
     """Verify one or more backups by reading them in full.
 
     Several files must form a chain: a full backup and its incremental backups. Exit status 5 if there is a problem.
@@ -201,7 +247,7 @@ def verify(files: tuple[Path, ...], output: str) -> int:
     from crdtsync.cli.workers_backup import verify_with_workers
 
     with _progress("bytes") as advance:
-        report = verify_with_workers(files, advance)
+        report = verify_with_workers(files, advance, keys)
     plain = {"ok": report.ok, "problems": report.problems, "backups": [backup.plain() for backup in report.backups]}
     Printer(output).one(plain, map(safe, report.lines()))
     return 0 if report.ok else INVALID
@@ -214,6 +260,7 @@ def verify(files: tuple[Path, ...], output: str) -> int:
 @click.option("--name", default="", metavar="NAME", help="Node name.  [default: generated]")
 @click.option("--force", is_flag=True, help="Replace the store in DIR, which must not be in use.")
 @click.option("--without-workers", is_flag=True, help="Leave out the partitions that the node's workers held.")
+@identity_option
 @output_option
 def restore(
     files: tuple[Path, ...],
@@ -222,6 +269,7 @@ def restore(
     name: str,
     force: bool,
     without_workers: bool,
+    keys: Keys,
     output: str,
 ) -> None:
     """Restore a full backup and its incremental backups into the empty directory DIR.
@@ -240,6 +288,7 @@ def restore(
             force=force,
             progress=advance,
             without_workers=without_workers,
+            keys=keys,
         )
     lines = [f"{directory}: node {done.node} of cluster {done.cluster:016x}, {done.rows:,} rows."]
     if not new_cluster:
@@ -251,28 +300,32 @@ def restore(
 
 @command.command("merge")
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
+@identity_option
 @operator_options
-def merge(remote: Remote, files: tuple[Path, ...]) -> None:
+def merge(remote: Remote, files: tuple[Path, ...], keys: Keys) -> None:
     """Merge a full backup and its incremental backups into a running node, and so into its cluster.
 
     Data that the cluster has deleted stays deleted, and data that it has lost comes back. Merging is idempotent.
     """
-    from crdtsync.cli.workers_backup import chains_to_merge
+    from crdtsync.cli.workers_backup import chains_to_merge, verify_with_workers
 
+    if keys:  # the end of an encrypted file shows whether it is whole, and by then other files would be merged
+        with _progress("bytes") as advance:
+            verify_with_workers(files, advance, keys).refuse()
     done: Counter[str] = Counter()
     with remote.operator() as operator:
-        for chain in chains_to_merge(files, operator):
-            done.update(_merge_chain(operator, chain))
+        for chain in chains_to_merge(files, operator, keys):
+            done.update(_merge_chain(operator, chain, keys))
     lines = [f"{done['rows']:,} rows changed, {done['conflicts']:,} conflicts."]
     if done["rewritten"] or done["deleted"]:
         lines.append(f"{done['rewritten']:,} registers rewritten, {done['deleted']:,} counter cells deleted again.")
     remote.printer.one(dict(done), lines)
 
 
-def _merge_chain(operator: AdminClient, files: Sequence[Path]) -> dict[str, int]:
+def _merge_chain(operator: AdminClient, files: Sequence[Path], keys: Keys) -> dict[str, int]:
     size = sum(file.stat().st_size for file in files)
     with _progress("bytes") as advance:
-        return operator.merge(files, (lambda sent: advance(sent, size)) if advance else lambda sent: None)
+        return operator.merge(files, (lambda sent: advance(sent, size)) if advance else lambda sent: None, keys)
 
 
 @contextmanager

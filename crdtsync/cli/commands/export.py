@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
+from crdtsync.cli.key_options import check_name, encrypt_to_option
 from crdtsync.cli.options import FilePath, Remote, after_option, bucket_option, connection_options
 from crdtsync.cli.output import say
+from crdtsync.encryption import SUFFIX, Keys, encrypting
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -47,12 +49,13 @@ class FileFormat(click.Choice):  # type: ignore[type-arg]  # older releases of c
 @click.option("--resume", type=FilePath(), metavar="POSITION",
               help="Save progress in this file, and resume from it if it exists.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
+@encrypt_to_option
 @bucket_option
 @after_option
 @connection_options
 def command(
     remote: Remote, prefix: str, to: Path, form: str | None, key_column: str | None, key_prefix: str,
-    resume: Path | None, force: bool, bucket: str, after: str | None,
+    resume: Path | None, force: bool, recipients: Keys, bucket: str, after: str | None,
 ) -> None:  # fmt: skip
     """Export objects to an NDJSON, CSV, xlsx or Parquet file.
 
@@ -72,6 +75,9 @@ def command(
     streaming = str(to) == "-" or (force and is_stream(to))
     if resume is not None and streaming:
         raise click.UsageError("--resume needs --to FILE.")
+    if resume is not None and recipients:
+        raise click.UsageError("An encrypted file cannot be continued. Omit --resume.")
+    check_name(to, recipients)
     kind, prefix = format_of(to, form), prefix or key_prefix
     at_once = key_column is not None or kind.startswith(BINARY)
     if resume is not None and at_once:
@@ -92,7 +98,11 @@ def command(
         progress = stack.enter_context(Progress("Exporting", "Exported", None))
         save_position = None if resume is None else (lambda at: save(resume, at))
 
-        def write(file: BinaryIO) -> None:
+        def write(target: BinaryIO) -> None:
+            with encrypting(target, recipients) as file:
+                write_plain(file)
+
+        def write_plain(file: BinaryIO) -> None:
             if at_once:
                 write_table(file, kind, all_objects(within, prefix, progress.update), key_column, key_prefix)
             elif beside := export(within, file, position, save_position, progress.update):
@@ -113,7 +123,7 @@ def command(
 
 def format_of(to: Path, form: str | None) -> str:
     """Return the format, followed by ".gz" if the file is to be compressed."""
-    name = to.name.lower()
+    name = to.name.lower().removesuffix(SUFFIX)
     extension = Path(name.removesuffix(".gz")).suffix[1:]
     if form is None and extension in UNSUPPORTED:
         raise click.UsageError(f"Cannot write .{extension} files. Use .xlsx or .csv, or pass --format.")

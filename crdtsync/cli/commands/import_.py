@@ -14,8 +14,10 @@ from uuid import uuid4
 
 import click
 
+from crdtsync.cli.key_options import identity_option
 from crdtsync.cli.options import FilePath, Integer, Remote, bucket_option, connection_options
 from crdtsync.cli.output import say
+from crdtsync.encryption import Keys, whole_plaintext
 from crdtsync.errors import CrdtsyncError, InvalidValue, Misuse
 
 if TYPE_CHECKING:
@@ -83,11 +85,12 @@ def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> st
 @click.option("--line-bytes-max", type=Integer(1, 2**32), metavar="BYTES", show_default=False,
               help="Maximum size of one row in FILE.  [default: 32 MiB, or 256 MiB for a set in NDJSON]")  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Validate the entire file and write nothing.")
+@identity_option
 @bucket_option
 @connection_options
 def command(
     remote: Remote, file: Path, resume: Path | None, growing: bool | None, line_bytes_max: int | None, dry_run: bool,
-    bucket: str, **reading: Any,
+    keys: Keys, bucket: str, **reading: Any,
 ) -> None:  # fmt: skip
     """Import objects from an NDJSON, CSV, xlsx or Parquet file.
 
@@ -114,6 +117,7 @@ def command(
     with ExitStack() as stack:
         stack.enter_context(errors_with_file_name(file))
         stream = sys.stdin.buffer if str(file) == "-" else stack.enter_context(file.open("rb"))
+        stream = stack.enter_context(whole_plaintext(stream, str(file), keys))
         if options.duplicates == "last" and not stream.seekable():
             raise click.UsageError("--duplicates last reads FILE twice, so it cannot be a pipe.")
         if resume is not None and not dry_run:

@@ -16,6 +16,7 @@ import pytest
 from tests.cli.running import READY, Process, call, started
 from tests.hub.repeating import repeating
 from tests.security.support import node_pair, write
+from tests.test_encryption import key_pair
 
 pytestmark = pytest.mark.long
 ALL = "SELECT id, name FROM items ORDER BY id"
@@ -175,6 +176,10 @@ def test_a_worker_that_is_down_shows_and_a_backup_has_its_partitions(shop, tmp_p
     assert call("compact", str(data)).code == 0
     assert call("backup", "create", str(data), str(later), "--since", str(full)).code == 0
     assert call("backup", "verify", *map(str, tmp_path.glob("[fl][ua]*"))).code == 0
+    sealed, public = str(tmp_path / "sealed.age"), key_pair(tmp_path / "identity")
+    assert call("backup", "create", str(data), sealed, "--encrypt-to", public).code == 0
+    assert Path(f"{sealed}.worker-2").read_bytes().startswith(b"age-encryption.org/")
+    assert "sealed.age.worker-2: full" in call("backup", "verify", sealed, "--identity", str(tmp_path / "identity")).out
     Path(f"{later}.worker-2").rename(tmp_path / "away")
     assert "later.worker-2 is missing" in call("backup", "restore", str(full), str(later), str(restored)).err
     (tmp_path / "away").rename(f"{later}.worker-2")

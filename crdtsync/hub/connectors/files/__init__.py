@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from crdtsync.errors import ExtraMissing
+from crdtsync import encryption
+from crdtsync.errors import ConfigError, ExtraMissing
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors.files import options
 from crdtsync.hub.connectors.files.sink import Sink
@@ -47,14 +48,14 @@ class Files(Connector):
         for flow in self.flows:
             try:
                 with self._reporting():
-                    found += (self._source(flow) if flow.inbound else Sink(self.root, flow)).check()
+                    found += (self._source(flow) if flow.inbound else self._sink(flow)).check()
             except Unavailable as error:
                 found.append(Problem(str(error), flow, "resource"))
         return found
 
     def poll(self, position: Any) -> Iterator[Page]:
-        sources = {flow.resource: self._source(flow) for flow in self.flows if flow.inbound}
         with self._reporting():
+            sources = {flow.resource: self._source(flow) for flow in self.flows if flow.inbound}
             if position is None:
                 yield Page(position={resource: source.present() for resource, source in sources.items()})
                 return
@@ -65,18 +66,29 @@ class Files(Connector):
                     yield Page(page.events, state if changed else None)
 
     def lists_records(self, flow: Flow) -> bool:
-        return not flow.inbound  # imported files are past changes, and may be moved away
+        # Imported files are past changes, and may be moved away.
+        return not (flow.inbound or flow.options.is_write_only)
 
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         with self._reporting():
-            yield from (self._source(flow) if flow.inbound else Sink(self.root, flow)).scan(position)
+            yield from (self._source(flow) if flow.inbound else self._sink(flow)).scan(position)
 
     def write(self, flow: Flow, writes: Sequence[Write]) -> list[Result]:
         with self._reporting():
-            return Sink(self.root, flow).write(writes)
+            return self._sink(flow).write(writes)
 
     def _source(self, flow: Flow) -> Source:
-        return Source(self.root, self.settings, flow)
+        return Source(self.root, self.settings, flow, self._identities(flow))
+
+    def _sink(self, flow: Flow) -> Sink:
+        to, keys = encryption.recipients(flow.options.public_keys), self._identities(flow)
+        if to and keys and not encryption.fit(to, keys):
+            raise Unavailable(f"`identity_file` of {flow.name} fits no key in `encrypt_to`. Add its public key there.")
+        return Sink(self.root, flow, to, keys)
+
+    def _identities(self, flow: Flow) -> encryption.Keys:
+        name = flow.options.identity_file
+        return encryption.identities([Path(self.folder, os.path.expanduser(name))] if name else [])
 
     @contextmanager
     def _reporting(self) -> Iterator[None]:
@@ -85,7 +97,7 @@ class Files(Connector):
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno else error
             raise Unavailable(f"Cannot use {error.filename or self.root}: {reason}.") from error
-        except ExtraMissing as error:
+        except (ExtraMissing, ConfigError) as error:
             raise Unavailable(f"{error.message} {error.hint}") from error
         except sqlite3.OperationalError as error:
             raise Unavailable(f"Cannot write a temporary file: {error}. Free space, or set TMPDIR.") from error
@@ -101,6 +113,7 @@ def _mistakes(flow: Flow, earlier: Sequence[Flow]) -> Iterator[Problem]:
         yield Problem("`resource` must be under `path`, and relative to it.", flow, "resource")
     elif flow.outbound and set("*?[") & set(flow.resource):
         yield Problem("The `resource` of an outbound flow is a folder, not a pattern.", flow, "resource")
+    yield from _key_mistakes(flow) if flow.outbound else ()
     default = options.Options()
     for key in {"in": options.OUTBOUND, "out": options.INBOUND}.get(flow.direction, ()):
         if getattr(flow.options, key) != getattr(default, key):
@@ -114,3 +127,14 @@ def _mistakes(flow: Flow, earlier: Sequence[Flow]) -> Iterator[Problem]:
                 flow,
                 "resource",
             )
+
+
+def _key_mistakes(flow: Flow) -> Iterator[Problem]:
+    try:
+        encryption.recipients(flow.options.public_keys)
+    except (ConfigError, ExtraMissing) as error:
+        yield Problem(f"{error.message} {error.hint}", flow, "encrypt_to")
+    if flow.options.identity_file and not flow.options.encrypt_to:
+        yield Problem("`identity_file` only decrypts. Add `encrypt_to` with its public key.", flow, "identity_file")
+    if flow.options.is_write_only and flow.options.mode == "full":
+        yield Problem('mode = "full" reads the last file. Add `identity_file`, or remove `mode`.', flow, "mode")

@@ -3,6 +3,9 @@
 A change writes its files under hidden names, which Spark and pyarrow ignore.  It is committed when the next manifest
 appears as `.commit`.  Then the files are renamed, and `.commit` becomes `_manifest.json`.  After a crash the next user
 of the folder finishes a committed change, and discards any other.
+
+Encrypted files are encrypted as they are written, also under their hidden names.  The manifest is not: it has the
+names and types of columns, and the checksums of the files as they are stored.
 """
 
 from __future__ import annotations
@@ -11,14 +14,16 @@ import fcntl
 import hashlib
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, BinaryIO, Literal
 
 import msgspec
 import pyarrow.parquet as pq
 from msgspec import Meta, Struct
 
+from crdtsync.encryption import SUFFIX, Keys, encrypting, whole_plaintext
+from crdtsync.errors import CannotDecrypt
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files.columns import arrow_schema
 from crdtsync.hub.kit.waiting import looks
@@ -33,7 +38,7 @@ REBUILD = "Restore it, or move the folder away and run `crdtsync hub reconcile` 
 class File(Struct):
     """An entry of the manifest."""
 
-    name: Annotated[str, Meta(pattern=r"^[\w-]+\.parquet$")]
+    name: Annotated[str, Meta(pattern=r"^[\w-]+\.parquet(\.age)?$")]
     sha256: str
     rows: int
     schema: dict[str, str]
@@ -52,8 +57,10 @@ class Manifest(Struct):
 class Dataset:
     """An output folder.  Use it inside `locked`."""
 
-    def __init__(self, folder: Path, mode: str) -> None:
-        self.folder, self._mode = folder, mode
+    def __init__(self, folder: Path, mode: str, to: Keys = (), keys: Keys = ()) -> None:
+        """Its files are encrypted `to` these recipients, if there are any, and read with the identities `keys`."""
+        self.folder, self._mode, self._to, self._keys = folder, mode, to, keys
+        self.extension = ".parquet" + SUFFIX * bool(to)
 
     @contextmanager
     def locked(self, *, recover: bool = True) -> Iterator[Manifest]:
@@ -82,11 +89,18 @@ class Dataset:
 
     def _current(self) -> Manifest:
         manifest = self._read(COMMIT) or self._read(MANIFEST)
-        if manifest is None and any(self.folder.glob("*.parquet")):
+        if manifest is None and any(self.tables("*")):
             raise Unavailable(f"{self.folder} has Parquet files but no {MANIFEST}. {REBUILD}")
         if manifest is not None and manifest.mode != self._mode:
             raise Unavailable(f'{self.folder} was written with mode = "{manifest.mode}". Use another `resource`.')
+        if manifest is not None and not all(file.name.endswith(self.extension) for file in manifest.files):
+            how = "without" if self._to else "with"
+            raise Unavailable(f"{self.folder} was written {how} `encrypt_to`. Use another `resource`.")
         return manifest or Manifest(1, self._mode)
+
+    def tables(self, pattern: str) -> list[Path]:
+        """The Parquet files in the folder, encrypted or not, whose names match up to the extension."""
+        return sorted(path for end in ("", SUFFIX) for path in self.folder.glob(f"{pattern}.parquet{end}"))
 
     def _read(self, name: str) -> Manifest | None:
         try:
@@ -102,7 +116,9 @@ class Dataset:
     def stage(self, name: str, schema: dict[str, str], batches: Iterable[Any]) -> File:
         """Write a file that appears, or replaces its namesake, at `commit`."""
         path, rows = self._staged(name), 0
-        with pq.ParquetWriter(path, arrow_schema(schema), compression="zstd") as writer:
+        with ExitStack() as stack:
+            sink = stack.enter_context(encrypting(stack.enter_context(path.open("wb")), self._to)) if self._to else path
+            writer = stack.enter_context(pq.ParquetWriter(sink, arrow_schema(schema), compression="zstd"))
             for batch in filter(len, batches):
                 writer.write_batch(batch)
                 rows += len(batch)
@@ -146,7 +162,17 @@ class Dataset:
         """The rows of a file.  It is verified first, or a rewrite would give damaged rows a valid checksum."""
         if damage := self.damage(file):
             raise Unavailable(f"{damage} {REBUILD}")
-        with pq.ParquetFile(self.folder / file.name, pre_buffer=False) as reader:
+        path = self.folder / file.name
+        with ExitStack() as stack:
+            source: Path | BinaryIO = path
+            if self._to:
+                try:
+                    source = stack.enter_context(
+                        whole_plaintext(stack.enter_context(path.open("rb")), str(path), self._keys)
+                    )
+                except CannotDecrypt as error:
+                    raise Unavailable(f"{error.message} Add the secret key that it was written for.") from None
+            reader = stack.enter_context(pq.ParquetFile(source, pre_buffer=False))
             yield from reader.iter_batches(BATCH, columns=columns, use_threads=False)
 
 

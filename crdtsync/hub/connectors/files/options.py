@@ -6,13 +6,14 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
+from crdtsync.encryption import SECRET_PREFIX
 from crdtsync.hub.connectors.descriptions import about
 from crdtsync.hub.connectors.files.columns import is_type
 from crdtsync.hub.kit.units import Seconds
 from crdtsync.hub.spec import Table
 
 INBOUND = ("encoding", "delimiter", "sheet", "decimal_mark", "date_order", "duplicates", "deleted_column")
-OUTBOUND = ("mode", "columns", "parts_max")
+OUTBOUND = ("mode", "columns", "parts_max", "encrypt_to")
 
 
 class Settings(Table, kw_only=True):
@@ -35,6 +36,8 @@ class Settings(Table, kw_only=True):
 
 class Options(Table, kw_only=True):
     """Keys in `[[flows]]`."""
+
+    later_keys = ("encrypt_to", "identity_file")
 
     encoding: Annotated[
         str, about('Inbound: such as `"windows-1251"`. A byte order mark overrides it.', default="detected")
@@ -76,7 +79,27 @@ class Options(Table, kw_only=True):
         about("Outbound: at this many parts of under a million rows, the older half of them is merged into one."),
     ] = 1000
 
+    encrypt_to: Annotated[
+        str | list[str], about("Outbound: one or more public keys. See [Encrypted files](#encrypted-files).")
+    ] = ""
+    identity_file: Annotated[
+        str, about("A file with the secret key for encrypted files, relative to the hub file.")
+    ] = ""
+
+    @property
+    def public_keys(self) -> list[str]:
+        return list(filter(None, [self.encrypt_to])) if isinstance(self.encrypt_to, str) else self.encrypt_to
+
+    @property
+    def is_write_only(self) -> bool:
+        """Whether the hub cannot read the files that it writes."""
+        return bool(self.encrypt_to) and not self.identity_file
+
     def __post_init__(self) -> None:
+        if self.encrypt_to == []:
+            raise ValueError("`encrypt_to` is empty. Add a public key, or remove it to write plain files")
+        if SECRET_PREFIX in self.identity_file.upper():
+            raise ValueError("`identity_file` is the name of a file. Put the secret key there")
         try:
             "".encode(self.encoding or "utf-8")
         except (LookupError, UnicodeError):

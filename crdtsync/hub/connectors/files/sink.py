@@ -14,6 +14,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from crdtsync.encryption import Keys
 from crdtsync.hub.connector import Event, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors.files import columns
 from crdtsync.hub.connectors.files.dataset import BATCH, MANIFEST, REBUILD, Dataset, File, Manifest
@@ -21,21 +22,26 @@ from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
 from crdtsync.hub.store import codec
 
-CURRENT = "current.parquet"
+CURRENT = "current"
 META = {
     "_key": "string", "_version": "integer", "_batch": "integer", "_time": "datetime", "_deleted": "boolean",
     "_correlation": "string",
 }  # fmt: skip
 MERGE_BELOW = 1_000_000  # rows; a larger file is not merged again
 PAGE = 1000
+UNERASED = (
+    "The deletion is written, but earlier parts may have the record, and the hub has no key to rewrite them. Erase it "
+    "where they are read and drop this letter, or add `identity_file` and replay it."
+)
 
 
 class Sink:
     """The output of one flow.  Its methods raise Unavailable or OSError."""
 
-    def __init__(self, root: Path, flow: Flow) -> None:
+    def __init__(self, root: Path, flow: Flow, to: Keys = (), keys: Keys = ()) -> None:
+        """`to` and `keys` are those of a `Dataset`."""
         self._flow, self._options = flow, flow.options
-        self._dataset = Dataset(root / flow.resource, flow.options.mode)
+        self._dataset = Dataset(root / flow.resource, flow.options.mode, to, keys)
         self._declared = {**_field_types(flow), **flow.options.columns}
 
     def write(self, writes: Sequence[Write]) -> list[Result]:
@@ -44,13 +50,14 @@ class Sink:
             manifest.batches += 1
             schema = {**META, **manifest.schema, **self._declared}
             results, accepted, rows = [], [], []
+            has_sealed_parts = self._options.is_write_only and bool(manifest.schema)
             for write in writes:
                 try:
                     rows.append(self._row(write, schema, manifest.batches))
                 except ValueError as error:
                     results.append(Result("rejected", str(error)))
                 else:
-                    results.append(Result())
+                    results.append(Result("rejected", UNERASED) if write.erase and has_sealed_parts else Result())
                     accepted.append(write)
             if accepted:
                 try:
@@ -98,16 +105,18 @@ class Sink:
         new = pa.Table.from_pylist(kept, columns.arrow_schema(schema)).to_batches(BATCH)
         if full:
             old = self._without(manifest.files, schema, [write.key for write in writes])
-            manifest.files = [dataset.stage(CURRENT, schema, chain(old, new))]
+            manifest.files = [dataset.stage(CURRENT + dataset.extension, schema, chain(old, new))]
         else:
             erased = [write.key for write in writes if write.erase]
-            part = dataset.stage(f"part-{manifest.batches:010}.parquet", schema, new)
+            part = dataset.stage(f"part-{manifest.batches:010}{dataset.extension}", schema, new)
             manifest.files = [*self._revised(manifest.files, schema, erased), part]
         manifest.schema = schema
         dataset.commit(manifest)
 
     def _revised(self, files: list[File], schema: dict[str, str], erased: list[str]) -> list[File]:
         """The earlier parts: merged if they are too many, without erased rows, and with the present column types."""
+        if self._options.is_write_only:
+            return self._remaining(files)
         small = [file for file in files if file.rows < MERGE_BELOW]
         merged = small[: len(small) // 2] if len(small) >= self._options.parts_max else []
         revised = [self._dataset.stage(merged[0].name, schema, self._without(merged, schema, erased))] if merged else []
@@ -119,6 +128,10 @@ class Sink:
                 file = self._dataset.stage(file.name, schema, self._without([file], schema, erased))
             revised.append(file)
         return sorted((file for file in revised if file.rows), key=lambda file: file.name)
+
+    def _remaining(self, files: list[File]) -> list[File]:
+        """Parts that the hub cannot read are never merged.  Their reader may take them away instead."""
+        return [file for file in files if (self._dataset.folder / file.name).exists()]
 
     def _has(self, file: File, keys: list[str]) -> bool:
         wanted = pa.array(keys, pa.string())
@@ -140,6 +153,8 @@ class Sink:
 
     def scan(self, after: str | None) -> Iterator[Page]:
         """The current records by key.  They go through a temporary database, since they may not fit in memory."""
+        if self._options.is_write_only:
+            raise Unavailable(f"The files of {self._flow.name} are encrypted. Add `identity_file` to compare them.")
         if not self._dataset.folder.exists():
             yield Page(total=0)
             return
@@ -179,11 +194,12 @@ class Sink:
         if nearest != folder:
             return []
         with self._dataset.locked(recover=False) as manifest:
-            found = [f"{damage} {REBUILD}" for damage in map(self._dataset.damage, manifest.files) if damage]
+            files = self._remaining(manifest.files) if self._options.is_write_only else manifest.files
+            found = [f"{damage} {REBUILD}" for damage in map(self._dataset.damage, files) if damage]
             listed = {file.name for file in manifest.files}
             found += [
                 f"{path} is not in {MANIFEST}, but readers of the folder see its rows. Move it away."
-                for path in sorted(folder.glob("[!._]*.parquet"))
+                for path in self._dataset.tables("[!._]*")
                 if path.name not in listed
             ]
         return [Problem(message, self._flow, "resource") for message in found]

@@ -13,12 +13,14 @@ import os
 import stat
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from itertools import islice
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
-from crdtsync.files import Row, UnreadableFile, open_table
+from crdtsync import encryption
+from crdtsync.errors import CannotDecrypt
+from crdtsync.files import Row, Table, UnreadableFile, open_table
 from crdtsync.hub.connector import IDLE_SECONDS, Event, Page, Problem, Unavailable
 from crdtsync.hub.connectors.files.options import Settings
 from crdtsync.hub.connectors.files.rows import RowRules
@@ -31,6 +33,7 @@ PAGE_BYTES = 4 << 20
 FILES_MAX = 10_000  # the position has an entry for each
 UNTERMINATED = 5  # a file that ends in the middle of a line waits this many times `settle`
 TEMPORARY = (".tmp", ".part", ".partial", ".filepart", ".crdownload", ".swp", "~")
+SELF_CHECKING = (b"PAR1", b"PK\x03\x04", b"\x1f\x8b", *encryption.MAGICS)  # files that show whether they are whole
 DONE = -1  # in place of the number of rows that have been read
 
 
@@ -47,8 +50,9 @@ class Found(NamedTuple):
 class Source:
     """The files of one flow.  Its methods raise Unavailable or OSError."""
 
-    def __init__(self, root: Path, settings: Settings, flow: Flow) -> None:
-        self._root, self._settings, self._flow = root, settings, flow
+    def __init__(self, root: Path, settings: Settings, flow: Flow, keys: encryption.Keys = ()) -> None:
+        """`keys` are the identities for encrypted files."""
+        self._root, self._settings, self._flow, self._keys = root, settings, flow, keys
         self._rules = RowRules(flow)
 
     def present(self) -> dict[str, Any]:
@@ -130,17 +134,27 @@ class Source:
             return 0
         try:
             with (self._root / file.name).open("rb") as stream:
-                self_checking = stream.read(4).startswith((b"PAR1", b"PK\x03\x04", b"\x1f\x8b"))
+                self_checking = stream.read(encryption.HEAD_BYTES).startswith(SELF_CHECKING)
                 stream.seek(max(0, stream.seek(0, os.SEEK_END) - 4))
                 ended = self_checking or stream.read().rstrip(b"\0").endswith((b"\n", b"\r"))
         except (FileNotFoundError, PermissionError):
             ended = True  # `_read` deals with both
         return max(0, settle * (1 if ended else UNTERMINATED) - age)
 
+    @contextmanager
+    def _table(self, stream: BinaryIO, file: Found) -> Iterator[Table]:
+        """Raises UnreadableFile."""
+        try:
+            with encryption.whole_plaintext(stream, "The file", self._keys) as plain:
+                yield open_table(plain, file.name, self._rules.layout)
+        except CannotDecrypt as error:
+            advice = "Copy it again, or correct the flow's `identity_file` and run `crdtsync hub backfill`."
+            raise UnreadableFile(f"{error.message} {advice}") from None
+
     def _count(self, file: Found) -> int:
         try:
-            with (self._root / file.name).open("rb") as stream:
-                return open_table(stream, file.name, self._rules.layout).total
+            with (self._root / file.name).open("rb") as stream, self._table(stream, file) as table:
+                return table.total
         except (UnreadableFile, FileNotFoundError):
             return 0
 
@@ -159,8 +173,7 @@ class Source:
     def _chunks(self, stream: Any, file: Found, count: int) -> Iterator[tuple[list[Event], int]]:
         events: list[Event] = []
         try:
-            table = open_table(stream, file.name, self._rules.layout)
-            with closing(self._rules.apply(table, file.label)) as rows:
+            with self._table(stream, file) as table, closing(self._rules.apply(table, file.label)) as rows:
                 size = 0
                 for row, deleted in islice(rows, count, None):
                     events.append(self._event(file, row, table.unit, deleted))
@@ -189,8 +202,8 @@ class Source:
             return [Problem(f"No file matches {flow.resource} in {self._root} yet.", flow, "resource", warning=True)]
         newest = files[-1]
         try:
-            with (self._root / newest.name).open("rb") as stream:
-                columns = open_table(stream, newest.name, self._rules.layout).columns
+            with (self._root / newest.name).open("rb") as stream, self._table(stream, newest) as table:
+                columns = table.columns
         except UnreadableFile as error:
             return [Problem(f"{newest.label}: {error}", flow, "resource")]
         return [
