@@ -20,6 +20,7 @@ from crdtsync.hub.commerce.customers import pairing, people, recognition
 from crdtsync.hub.connector import TransactionRefused, Unavailable
 from crdtsync.hub.ids import blocks, pairs, tables
 from crdtsync.hub.outbound import creations
+from crdtsync.hub.runtime import runner
 from crdtsync.hub.tasks.steps import Task
 from crdtsync.hub.tasks.worker import Worker
 
@@ -108,6 +109,8 @@ def watching(world: World) -> Iterator[None]:
         stack.enter_context(
             mock.patch.multiple(tables, _creating=defaultdict(new_lock), _setting_up=defaultdict(new_lock))
         )
+        # No query runs here.  A task that only serves queries would give each recorded seed another course.
+        stack.enter_context(mock.patch.multiple(runner, describers=lambda *_: [], publish_names=lambda *_: None))
         # The simulator's batches are small, so most seeds let fewer pairs of ids share a row, and read whole blocks.
         sizes = Random(f"ids {world.seed}")
         stack.enter_context(mock.patch.object(blocks, "PAIRS_MIN", sizes.choice([1, 2, blocks.PAIRS_MIN])))

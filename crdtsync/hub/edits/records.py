@@ -15,7 +15,7 @@ from crdtsync.hub.edits.keys import KeyReader
 from crdtsync.hub.edits.overlaps import Overlaps
 from crdtsync.hub.edits.restores import Restores
 from crdtsync.hub.edits.settled import SettledEdits
-from crdtsync.hub.links.edit import COPIED, EXISTS, NEVER, TICK, UNKNOWN, Rules, Snapshot
+from crdtsync.hub.links.edit import COPIED, EXISTS, INITIAL, NEVER, TICK, UNKNOWN, Rules, Snapshot
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs import queues
 from crdtsync.hub.mapping.sameness import same
@@ -219,6 +219,7 @@ class RecordReader:
         elif gap and arrival.version >= link.version:
             echoed = echoes.take_lost_echoes(work, route, record, snapshot, gap, event.type)
         baseline = self._is_baseline(record, link, arrival)
+        has_returned = baseline and link.exists and NEVER < record.merged.deleted_at < link.created_at
         if baseline:
             self._assume_totals(record, link, snapshot)
             self._assume_forms(record, link, snapshot)
@@ -232,6 +233,8 @@ class RecordReader:
             time = time // 1 - TICK  # it may be a forgotten insert, which a shop's edits of that second have followed
         rules = route.rules if gap or route.plain_rules is None else self._rules_for(work, record, link, arrival)
         edited = link.observe(rules, snapshot, arrival.version, time, current=bool(event.current), baseline=baseline)
+        if edited and has_returned:
+            self._date_after_deletion(record, link, edited)
         if gap and forgotten:
             others = [work.link(record, prefix) for prefix in self._other_links]
             edited = list({*(edited or ()), *echoes.note_forgotten_writes(link, others, record, forgotten, gap)})
@@ -293,6 +296,12 @@ class RecordReader:
         if arrival.origin.baseline:
             return True
         return self._flow.name in arrival.origin.filling and (link.exists or record.merged.deleted_at > NEVER)
+
+    def _date_after_deletion(self, record: Record, link: Link, names: list[str]) -> None:
+        """The record's deletion does not void a new column's values in a row that was created after it."""
+        for name in (link.edits.keys() & names) - self._fields.ledgers:
+            if link.edits[name].time == INITIAL:
+                link.edits[name].time = record.merged.deleted_at + TICK
 
     def _assume_totals(self, record: Record, link: Link, snapshot: Snapshot) -> None:
         """A system whose first value of a sum is the total only shows it, and does not add to it."""

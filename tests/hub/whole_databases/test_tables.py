@@ -45,6 +45,18 @@ def test_a_new_column_arrives_with_the_values_of_old_rows(database, connect, cap
     assert "dead letter" not in caplog.text
 
 
+@pytest.mark.parametrize("migrated", ["source", "target"])
+def test_a_new_column_arrives_for_a_row_that_was_once_deleted(database, connect, migrated):
+    source, target, running = filled(database, connect, ("sqlite", "sqlite"), ["--two-way"])
+    source.run("DELETE FROM item WHERE id = 2")
+    has(target, "SELECT id FROM item", [(1,)])
+    source.run("INSERT INTO item VALUES (2, 'again')")
+    has(target, "SELECT name FROM item ORDER BY id", [("a",), ("again",)])
+    (source if migrated == "source" else target).run("ALTER TABLE item ADD size int NOT NULL DEFAULT 7")
+    until(lambda: running.node.get("item:1").get("size") == 7)
+    until(lambda: running.node.get("item:2") == {"name": "again", "size": 7})
+
+
 def test_a_new_column_comes_back_to_a_source_whose_own_keeper_is_late(database, connect, monkeypatch):
     source, target, _ = filled(database, connect, ("sqlite", "sqlite"), ["--two-way"])
     look = TableKeeper._look
