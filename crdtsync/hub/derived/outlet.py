@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
-from crdtsync.hub.config.derived import partitioned_sources
+from crdtsync.hub.config.derived import partitioned_sources, sources_of
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.core.signals import Progress
@@ -48,10 +48,11 @@ def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) 
     """The job of a `Worker`, on the node that merges the partition."""
     config, started, outlet = pipeline.config, pipeline.clock.time(), Outlet(pipeline, worker)
     assert config.partition is not None
-    sources = [name for name in partitioned_sources(config.whole, derived) if name in config.entities]
+    sources, progress = sources_of(config, derived), worker.context.progress
+    own = [name for name in partitioned_sources(config.whole, derived) if name in config.entities]
     with exchange.serving_outlet(config.partition, derived, outlet):
         for awaited, is_done in (
-            each for source in sources for each in _recovery(pipeline, worker.context.progress, source, started)
+            each for source in own for each in _recovery(pipeline, progress, source, sources[source], started)
         ):
             outlet.awaited = awaited
             while not (worker.stopping or is_done()):
@@ -62,12 +63,14 @@ def serve(pipeline: Pipeline, exchange: Exchange, derived: str, worker: Worker) 
             yield WAKE
 
 
-def _recovery(pipeline: Pipeline, progress: Progress, entity: str, started: float) -> Iterator[Condition]:
+def _recovery(
+    pipeline: Pipeline, progress: Progress, entity: str, columns: list[str], started: float
+) -> Iterator[Condition]:
     """The stream comes before the gaps, since its first parcel tells a partition that it has lost changes."""
     for flow in _readers(pipeline, entity):
         yield _stream(progress, flow, started)
         yield f"the lost changes of {flow.name}", partial(_has_all_changes, pipeline, flow)
-    yield from completeness(pipeline, progress, entity)
+    yield from completeness(pipeline, progress, entity, columns)
 
 
 def _readers(pipeline: Pipeline, entity: str) -> list[Flow]:

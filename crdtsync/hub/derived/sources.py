@@ -7,6 +7,7 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from crdtsync.hub.config import described
 from crdtsync.hub.kit.batching import chunks
 from crdtsync.hub.kit.json_null import as_none
 from crdtsync.hub.logs import cursors
@@ -17,6 +18,7 @@ from crdtsync.hub.records.stored import read_published
 from crdtsync.hub.store import state
 from crdtsync.hub.store.pieces import MARK, whole_value
 from crdtsync.hub.store.state import State
+from crdtsync.query.descriptions import Description
 
 RECORDS_AT_ONCE = 1000
 
@@ -25,7 +27,11 @@ Position = dict[str, int]  # in an entity's change log: by segment, the number o
 
 
 class LogLost(Exception):
-    """Retention has removed changes that were not read yet, or a partition no longer has those that were."""
+    """What was read cannot be continued.
+
+    Retention has removed changes that were not read yet, a partition no longer has those that were, or the columns of a
+    table's key have changed.
+    """
 
 
 def keys_under(store: State, prefix: str) -> Iterator[list[str]]:
@@ -51,6 +57,15 @@ class Source:
             position = {segment: end.count for segment, end in self._log.ends(entity).items()}
         self.position = dict(position)
         self.is_behind = False  # `changed_keys` has left some for the next call
+        self._table = self._described_table()
+        self._copies: dict[str, int] = {}  # by key, of the rows that a table without a key has more than once
+
+    def _described_table(self) -> Description | None:
+        """Only if the columns to read are not all fields, or a record may stand for several rows."""
+        table = described.load(self._store, self.entity)
+        if table is None or not (table.copies or self._columns & set(map(str.lower, table.key_names))):
+            return None
+        return Description((), table.key, table.copies)
 
     def listing(self) -> Iterator[Records]:
         """All records that exist, in pages."""
@@ -68,6 +83,8 @@ class Source:
 
     def changed_keys(self, about: float = math.inf, *, only_foreign: bool = False) -> list[str]:
         """Of `about` so many of the next changes, or of those that other nodes have made.  Raises LogLost."""
+        if self._table is not None and self._table != self._described_table():
+            raise LogLost
         keys: dict[str, None] = {}
         ends = self._log.ends(self.entity)
         if self.position.keys() - ends.keys():  # it cannot be known whether the segment had grown before it went
@@ -91,7 +108,21 @@ class Source:
         return list(keys)
 
     def _records(self, rows: dict[str, bytes | None]) -> Records:
-        return {key: None if is_parking_key(key) else self._values(row) for key, row in rows.items()}
+        records = {key: None if is_parking_key(key) else self._values(row) for key, row in rows.items()}
+        if (table := self._table) is None:
+            return records
+        records = {key: None if values is None else table.row(key, values) for key, values in records.items()}
+        if table.copies and table.copies not in self._columns:
+            for key, row in rows.items():
+                records |= self._further_rows(key, records[key], read_published(row).values.get(table.copies, 1))
+        return records
+
+    def _further_rows(self, key: str, values: dict[str, Any] | None, copies: int) -> Records:
+        """Of a table without a key: a record's second and later rows, and None for those that it had before."""
+        before, copies = self._copies.pop(key, 1), 0 if values is None else copies
+        if copies > 1:
+            self._copies[key] = copies
+        return {f"{key}/{at}": values if at < copies else None for at in range(1, max(before, copies))}
 
     def _values(self, row: bytes | None) -> dict[str, Any] | None:
         published = read_published(row)

@@ -31,7 +31,7 @@ from crdtsync.query.syntax import (
 )
 from crdtsync.query.tables import KEY
 from crdtsync.query.tokens import error_at
-from crdtsync.query.views.trees import as_term, core_of, expressions_of, numbered, rewritten
+from crdtsync.query.views.trees import as_term, core_of, expressions_of, is_group_aggregate, numbered, rewritten
 
 CLOCKS = frozenset(("current_date", "current_time", "current_timestamp"))
 DATE_FUNCTIONS = {"date": 1, "time": 1, "datetime": 1, "julianday": 1, "unixepoch": 1, "strftime": 2, "timediff": 2}
@@ -83,6 +83,10 @@ class _Scope:
             if relation.written.lower() == alias.lower():
                 return relation
         return None if self.outer is None else self.outer.find(alias)
+
+
+def _has_aggregate(expression: Expression) -> bool:
+    return any(map(is_group_aggregate, nodes_in(expression)))
 
 
 def _reads_clock(node: Any) -> bool:
@@ -213,6 +217,10 @@ class Names:
                 return replace(node, select=select)
             if isinstance(node, Window) and node.base is not None:
                 return rewritten(self._whole_window(node, scope), change)
+            if is_group_aggregate(node) and any(map(_has_aggregate, scope.aliases.values())):
+                # In `sum(total) as total ... having sum(total) > 0`, the argument is the column.
+                plain = {name: each for name, each in scope.aliases.items() if not _has_aggregate(each)}
+                return self._resolved(node, replace(scope, aliases=plain))
             if _reads_clock(node) or (isinstance(node, Call) and node.name == "random"):
                 hint = "Keep the value in a record, such as today's date, and `cross join` its entity."
                 raise self._error(node.at, "This value changes although no record does", hint)

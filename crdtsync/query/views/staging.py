@@ -1,17 +1,18 @@
 """Divides a query into stages, or refuses it if a change would have to compute all of it again.
 
-| the query has                             | an earlier stage computes           |
-|-------------------------------------------|-------------------------------------|
-| a subquery in `from`                      | its rows                            |
-| a subquery that names no outer column     | its value, or its rows after `in`   |
-| groups or windows by a later table        | the joined rows                     |
-| a window over several groups              | the groups                          |
-| a key that does not divide it in this way | all its rows, which need no key     |
-| aggregates without `group by`             | partial results; see `totals`       |
+| the query has                                             | an earlier stage computes         |
+|-----------------------------------------------------------|-----------------------------------|
+| a subquery in `from`                                      | its rows                          |
+| a subquery that names no outer column                     | its value, or its rows after `in` |
+| groups or windows by several tables, or a left-joined one | the joined rows                   |
+| a window over several groups                              | the groups                        |
+| a key that groups or windows reach across                 | all its rows, which need no key   |
+| aggregates without `group by`                             | partial results; see `totals`     |
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -58,8 +59,9 @@ class Staging:
         """Return the last stage, and the positions of the key's columns that name its partitions."""
         self._check_limit(select)
         core, parts = core_of(select), [part for _, part in key]
-        if own := self._dividing(core, parts):
-            return self._stage(core, [parts[at] for at in own], ""), own
+        for rooted in _with_each_root(core):
+            if own := self._dividing(rooted, parts):
+                return self._stage(rooted, [parts[at] for at in own], ""), own
         self._check_grouping(core, key)
         table = self._add(replace(core, outputs=numbered(expressions_of(core))))
         names = [each.name for each in core.outputs if isinstance(each, Output)]
@@ -70,8 +72,6 @@ class Staging:
 
     def _dividing(self, core: Core, key: list[Expression]) -> list[int]:
         """Return the positions of those parts of the key that no group and no window reaches across."""
-        if not core.sources:
-            return []
         own = [at for at, part in enumerate(key) if _tables_of(part) == {core.sources[0].alias}]
         if trees.window_calls(core.outputs):
             own = [at for at in own if form(key[at]) in form(self._window_terms(core))]
@@ -147,8 +147,9 @@ class Staging:
             raise self._error(terms[0].at, "Groups and windows by `collate` are not kept current", "Use lower().")
         if not (varying := [term for term in comparable if _tables_of(term) != set()]):
             return core, comparable
-        if own := [term for term in varying if _tables_of(term) == {core.sources[0].alias}]:
-            return core, own
+        for rooted in _with_each_root(core):
+            if own := [term for term in varying if _tables_of(term) == {rooted.sources[0].alias}]:
+                return rooted, own
         return self._divided(self._lifted(core, varying, whole=False))
 
     def _lifted(self, core: Core, wanted: list[Expression], *, whole: bool) -> Core:
@@ -265,6 +266,23 @@ class Staging:
             has_rows = self._watched(f"exists (select 1 from {table})", at)
             unknown = Operation(at, "or", [unknown, trees.both(Operation(at, "is", [value, null]), has_rows)])
         return Operation(at, "case", [lookup, true, unknown, null, false])
+
+
+def _with_each_root(core: Core) -> Iterator[Core]:
+    """Yield a `select` as it is, and then with each other table first that only inner joins lead to."""
+    if not core.sources:
+        return
+    yield core
+    inner, where = [replace(core.sources[0], join="join")], core.where
+    for at, source in enumerate(core.sources[1:], 1):
+        if source.join.startswith(("left", "cross")):
+            return
+        where = where if source.on is None else trees.both(where, source.on)
+        if isinstance(source.table, TableName):
+            yield replace(
+                core, sources=[replace(source, join="", on=None), *inner, *core.sources[at + 1 :]], where=where
+            )
+        inner.append(replace(source, on=None))
 
 
 def _root_key(core: Core) -> Column:

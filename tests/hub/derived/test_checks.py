@@ -44,7 +44,7 @@ FIRST_LINE = 10  # of the query
         ("from a where x = ?", "Nothing gives this parameter"),
         ("from a join c on c.x = a.x", "'c' is not an entity"),
         ("from a join eu.b on b.x = a.x", "another bucket"),
-        ("from json_each('[]') j, b a", "Begin with an entity"),
+        ("from json_each('[]') j left join b a on a.x = j.value", "Begin with an entity"),
         (", x + 1 from a", "needs a name of its own"),
         (", summ(x) as total from a", "Did you mean sum()"),
         ("from a where where", "Expected a value"),

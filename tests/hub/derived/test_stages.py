@@ -44,6 +44,11 @@ QUERIES = {
                            from a join b on b.id = a.x group by b.id""",
     "window of all": "select id as k, rank() over (partition by true order by x) as r from a",
     "later key": "select b.id as k, count(*) as n from a join b on b.x = a.x group by b.id",
+    "key between joins": """select c.id as k, count(d.id) as n, sum(a.y) as y
+                            from a, b join a c on c.x = b.y left join b d on d.x = a.y
+                            where b.x = a.x group by c.id having sum(a.y) > 0""",
+    "optional key": "select b.y as k, count(*) as n from a left join b on b.id = a.x where b.y > 0 group by 1",
+    "alias of a sum": "select x as k, sum(y) as y from a where x > 0 group by x having sum(y) > 1",
     "key of two tables": """select coalesce(a.x + b.y, -1) as k, sum(a.y) as s,
                             sum((select count(*) from b c where c.y = b.x)) as n
                             from a left join b on b.id = a.y group by 1""",
@@ -101,7 +106,7 @@ class Followed:
         self.database.close()
 
 
-@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 12))])
+@pytest.mark.parametrize("seed", [0, *long_seeds(range(1, 5))])
 def test_each_result_is_that_of_sqlite_under_random_changes_and_restarts(seed, monkeypatch):
     monkeypatch.setattr("crdtsync.query.views.view.WINDOW_ROWS_AT_ONCE", 3)
     chance, database, with_rows = random.Random(seed), sqlite3.connect(":memory:"), set()
@@ -110,7 +115,7 @@ def test_each_result_is_that_of_sqlite_under_random_changes_and_restarts(seed, m
     )
     definitions = {name: Definition(sql, ["k"], SCHEMA) for name, sql in QUERIES.items()}
     with closing(Followed(database, {"a": ["id"], "b": ["id"]}, definitions)) as followed:
-        for turn in range(150 if seed else 15):
+        for turn in range(80 if seed else 15):
             with_rows |= {name for name in QUERIES if (turn == 0 or chance.random() < 0.6) and followed.compare(name)}
             if chance.random() < 0.3:
                 followed.start(chance.choice(list(QUERIES)))

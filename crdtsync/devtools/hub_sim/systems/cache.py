@@ -12,7 +12,6 @@ from crdtsync.devtools.hub_sim.systems.journal import Author, Cause, Change, Row
 from crdtsync.devtools.hub_sim.systems.network import Network, Server
 from crdtsync.hub.connector import Page, Problem, Result, Write
 from crdtsync.hub.connectors.documents import stored_event
-from crdtsync.hub.connectors.messages import record_of
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.spec import Flow
@@ -81,7 +80,7 @@ class CacheConnector(MemoryConnector[Cache]):
             place = (flow.resource, write.key)
             if write.forced or not cache.checks_versions or write.version >= cache.versions.get(place, 0):
                 cache.versions[place] = write.version
-                cache.put(flow.resource, write.key, None if write.deleted else record_of(write), "hub")
+                cache.put(flow.resource, write.key, None if write.deleted else write.record, "hub")
         return [Result() for _ in writes]
 
     def look_up(self, flow: Flow, writes: Sequence[Write]) -> list[WholeRow | None]:

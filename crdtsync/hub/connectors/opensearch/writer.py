@@ -21,7 +21,6 @@ import msgspec
 from opensearchpy import RequestError, TransportError
 
 from crdtsync.hub.connector import Result, Write
-from crdtsync.hub.connectors.messages import record_of
 from crdtsync.hub.connectors.opensearch.server import INDEX_ERRORS, PAGE, Server, reason_of
 from crdtsync.hub.connectors.opensearch.settings import index_of
 from crdtsync.hub.kit import jsontext
@@ -138,7 +137,7 @@ class Batch:
             self._tombstones.create_index()
             marker = {**target, "_index": self._tombstones.index, "_id": tombstone, "version": write.version}
             return [_lines({"index": marker}, {"deleted_at": int(write.time)}), _lines({"delete": target})]
-        action = _lines({"index": target}, _with_numbers(record_of(write)))
+        action = _lines({"index": target}, _with_numbers(write.record))
         if len(action) > self._server.settings.request_bytes_max:
             raise ValueError(f"it has {len(action):,} bytes. Raise `request_bytes_max`.")
         return [action]

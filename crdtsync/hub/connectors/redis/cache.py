@@ -11,7 +11,6 @@ from typing import Any
 
 from crdtsync.hub.connector import Page, Write
 from crdtsync.hub.connectors.documents import PageSize, stored_event
-from crdtsync.hub.connectors.messages import record_of
 from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs, refused
 from crdtsync.hub.kit import jsontext
 from crdtsync.hub.spec import Flow
@@ -36,7 +35,7 @@ def remove(flow: Flow, writes: Sequence[Write]) -> Command:
 def store(flow: Flow, writes: Sequence[Write]) -> list[Command]:
     """The commands that replace the cached values of records.  They are few, because each costs both sides time."""
     (prefix, suffix), ttl = _around_key(flow), math.ceil(flow.options.ttl * 1000)
-    records = {prefix + write.key + suffix: record_of(write) for write in writes if not write.deleted}
+    records = {prefix + write.key + suffix: write.record for write in writes if not write.deleted}
     as_hash = flow.options.store_as == "hash"
     removed = writes if as_hash else [write for write in writes if write.deleted]
     commands = [remove(flow, removed)] if removed else []

@@ -31,6 +31,7 @@ from crdtsync.hub.operations.sides import Target, sides_of
 from crdtsync.hub.runtime import reconfiguration
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store import state
+from crdtsync.hub.tables.describer import describe_tables, model_flows
 from crdtsync.hub.tasks.worker import message_for
 from crdtsync.hub.triggers.advice import foresee
 
@@ -123,6 +124,8 @@ class Planner:
             self._outcome.ask(Question("identity", name, "", self._config.redact(text)))
         else:
             self._outcome.systems[name].tables += self._systems.plan_tables(name)
+            if any(each.sql for each in self._config.entities.values()) and (flows := model_flows(self._config, name)):
+                describe_tables(self._config, self._store, self._systems[name].inner.catalogue(), flows)
             changes, warnings = foresee(self._config, self._store, self._systems[name].inner)
             for text in changes + warnings:
                 self._outcome.note(name, text)
