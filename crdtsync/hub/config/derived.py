@@ -7,6 +7,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from crdtsync.errors import QueryError
+from crdtsync.hub.config import described
 from crdtsync.hub.config.ids import column_of
 from crdtsync.hub.spec import QUERY, Entity, Field, Findings, Flow, HubConfig
 from crdtsync.hub.store import state
@@ -24,7 +25,7 @@ NO_KEY = (
 def definition_of(config: HubConfig, name: str) -> Definition:
     """Raises QueryError."""
     file = config.whole
-    return definition_with(file.entities[name], {each: each for each in file.entities}, file.flows)
+    return definition_with(file.entities[name], described.table_names(file), file.flows)
 
 
 def definition_with(entity: Entity, table_names: Mapping[str, str], flows: Iterable[Flow]) -> Definition:
@@ -32,7 +33,7 @@ def definition_with(entity: Entity, table_names: Mapping[str, str], flows: Itera
     from crdtsync.query.views.definition import Definition
     from crdtsync.query.views.names import Schema
 
-    keys = {flow.entity: column_of(flow.key_paths[0]) for flow in flows if flow.inbound and len(flow.key_paths) == 1}
+    keys = {flow.entity: flow.key_paths[0].strip('"') for flow in flows if flow.inbound and len(flow.key_paths) == 1}
     return Definition(
         entity.sql, [entity.key] if isinstance(entity.key, str) else entity.key, Schema(table_names, keys)
     )
@@ -139,6 +140,9 @@ def _checked_sources(config: HubConfig, entity: Entity) -> set[str]:
 
 
 def _is_only_the_key(config: HubConfig, entity: str, name: str) -> bool:
+    """Only a database's table has the columns of its key."""
+    if name in described.key_columns(config, entity):
+        return False
     flows = [flow for flow in config.flows_about(entity) if flow.inbound]
     return bool(flows) and all(name in flow.key_paths and name not in flow.map and not flow.transform for flow in flows)
 

@@ -53,14 +53,9 @@ BACKLOG_SECONDS = 5  # between the requests in which a busy stream asks a broker
 MILLISECONDS_FROM = 1e11  # as seconds this would be the year 5138
 
 
-def record_of(write: Write) -> dict[str, Any]:
-    """The key and the fields of a write as one object."""
-    return write.record
-
-
 def content_of(write: Write) -> dict[str, Any]:
     """What a message says: the change, or else the record."""
-    return record_of(write) if write.transition is None else change_messages.body(write, write.transition)
+    return write.record if write.transition is None else change_messages.body(write, write.transition)
 
 
 def encode(flow: Flow, write: Write, format: Format = "json") -> tuple[bytes, dict[str, str]]:

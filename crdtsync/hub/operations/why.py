@@ -23,6 +23,7 @@ from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import QUERY, STORE, Field, location_field
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import LinkInfo, State
+from crdtsync.query.descriptions import NAMES
 
 KEYS_SHOWN = 20
 
@@ -118,7 +119,7 @@ def derived_from(store: State, hub: Description, entity: str, key: str) -> list[
     query covers one bucket, so it cannot follow a join through an entity with partitions, and only the hub has the
     results of a query's earlier stages.
     """
-    names = {name: name for name in (*hub.entities, *hub.partitions)}
+    names = {name: name for name in (*hub.entities, *hub.partitions)} | store.rows.get(NAMES, {})
     definition, found = definition_with(hub.entities[entity], names, [*hub.flows, *hub.partitioned_flows]), []
     parts = definition.partition_parts(key)
     uses = (use for stage in reversed(definition.stages) for use in stage.uses if use.table in definition.tables)

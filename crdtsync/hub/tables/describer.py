@@ -30,25 +30,29 @@ def publish_names(config: HubConfig, store: State) -> None:
             store.rows.delete(key)
 
 
+def model_flows(config: HubConfig, system: str) -> list[Flow]:
+    """Those of a system whose tables describe their entities."""
+    flows = [flow for flow in config.flows_of(system) if described.model_flow(config, flow.entity) is flow]
+    return flows if flows and new_connector(config, system).can("catalogue") else []
+
+
 def describers(context: WorkerContext, system: str) -> list[Worker]:
     """A task for a database that is read.  Start it before the backfill, whose lane it shares, so that it is first."""
-    config = context.config
-    flows = [flow for flow in config.flows_of(system) if described.model_flow(config, flow.entity) is flow]
-    if not flows or not new_connector(config, system).can("catalogue"):
+    if not (flows := model_flows(context.config, system)):
         return []
     return [Worker(context, f"columns/{system}", partial(_follow, flows), system, lane=f"scan/{system}")]
 
 
 def _follow(flows: list[Flow], worker: Worker) -> Steps[None]:
     """The tasks that read the tables report a database that is down, so this one does not."""
-    store, seen, retry = worker.context.store, "", RETRY_SECONDS
+    config, store, seen, retry = worker.context.config, worker.context.store, "", RETRY_SECONDS
     while not worker.stopping:
         is_complete = False
         try:
             if not all(store.is_paused(flow.name) for flow in flows) or not seen:
                 catalogue = worker.connector.catalogue()
                 version = catalogue.schema_version()
-                is_complete = bool(seen and version == seen) or _describe(worker.context, catalogue, flows)
+                is_complete = bool(seen and version == seen) or describe_tables(config, store, catalogue, flows)
                 seen = version if is_complete else ""
         except Unavailable:
             pass
@@ -59,14 +63,14 @@ def _follow(flows: list[Flow], worker: Worker) -> Steps[None]:
         retry = RETRY_SECONDS if is_complete else min(2 * retry, LOOK_SECONDS)
 
 
-def _describe(context: WorkerContext, catalogue: Catalogue, flows: list[Flow]) -> bool:
+def describe_tables(config: HubConfig, store: State, catalogue: Catalogue, flows: list[Flow]) -> bool:
     """Returns whether all the tables exist."""
     is_complete = True
     for flow in flows:
         if (table := catalogue.table(flow.resource)) is None:
             is_complete = False
             continue
-        before = described.load(context.store, flow.entity)
-        if (description := described.describe(context.config, flow, table, before)) != before:
-            context.store.rows.put(DESCRIPTIONS + flow.entity, msgspec.to_builtins(description))
+        before = described.load(store, flow.entity)
+        if (description := described.describe(config, flow, table, before)) != before:
+            store.rows.put(DESCRIPTIONS + flow.entity, msgspec.to_builtins(description))
     return is_complete
