@@ -3,11 +3,13 @@
 import base64
 import itertools
 import json
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
 
@@ -23,6 +25,7 @@ from tests.hub.connectors.rest_api import LOST, rest  # noqa: F401
 
 # ruff: noqa: F811
 
+ROOT = Path(__file__).parents[3]
 BY_SKU, LOCAL = 'key = "sku"\n', 'ids = "local"\n'
 _ids = itertools.count()
 
@@ -414,7 +417,7 @@ def test_a_page_that_may_not_be_the_last_gets_a_warning(rest, connect, response,
 )
 def test_the_cursor_has_the_apis_spelling(rest, connect, position, expected):
     options = 'updated_field = "at"\nsince_param = "filter"\nsince_format = "%Y-%m-%d %H:%M:%S"\n'
-    options += 'since_value = \'at>="{since}"\'\ntime_zone = "Europe/Berlin"'
+    options += 'since_value = \'at>="{since}"\'\napi_time_zone = "Europe/Berlin"'
     rest.answer = lambda _: (200, [{"id": 1, "at": "2026-01-01 01:00:00"}], {})
     page, _ = connect(file(rest, BY_SKU + options)).poll({"items": position})
     assert (rest.requests[0].query["filter"], page.events[0].time) == (f'at>="{expected}"', 1_767_225_600)
@@ -445,13 +448,26 @@ def test_check_makes_one_read_and_shows_what_it_found(rest, tmp_path):
         (BY_SKU + 'read = "GET items/{sku}"', "cannot have the placeholder"),
         (BY_SKU + "create = 'POST {\"a\": }'", "not JSON"),
         (BY_SKU + 'unique = "title"', "Remove `unique`"),
-        (BY_SKU + 'time_zone = "Mars"', "Europe/Berlin"),
+        (BY_SKU + 'api_time_zone = "Mars"', "Europe/Berlin"),
         (BY_SKU + 'since_format = "ISO"', "pattern"),
     ],
 )
 def test_mistakes_in_the_file(rest, options, message):
     with pytest.raises(ConfigError, match=message):
         config.parse(file(rest, options))
+
+
+@pytest.mark.parametrize("page", ["guide/hub-rest.md", "reference/connectors/http.md"])
+def test_the_examples_of_the_manual_are_valid(page):
+    blocks = re.findall(r"^```toml\n(.*?)^```$", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL)
+    (text,) = [block for block in blocks if 'format = "rest"' in block]
+    assert config.parse(text, environment={"CRM_TOKEN": "a token", "ERP_KEY": "a key"}).flows[-1].options.is_rest
+
+
+def test_check_warns_that_generated_ids_pair_no_existing_records(rest, connect):
+    rest.add(title="Lamp")
+    (problem,) = connect(file(rest, "", LOCAL)).check()
+    assert (problem.key, problem.warning, "doubled" in problem.message) == ("key", True, True)
 
 
 def test_a_released_flow_keeps_its_fingerprint(rest):

@@ -10,6 +10,7 @@ from crdtsync.hub.connectors.http.api import LoginBelongsToHub
 from crdtsync.hub.connectors.http.paging import Listed
 from crdtsync.hub.connectors.http.poller import PAGING_ADVICE, Poller
 from crdtsync.hub.connectors.http.records import search
+from crdtsync.hub.connectors.http.rest import shape
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.spec import Flow
@@ -33,6 +34,12 @@ def first_page(poller: Poller, flow: Flow) -> tuple[list[Problem], str]:
     if not page.records:
         message = "lists no records. If it has some, check the credentials: some APIs answer a bad token like this"
         found += [Problem(str(poller.failure(message)), flow, "path", warning=True)] * flow.inbound
+    elif flow.inbound and flow.outbound and shape.has_generated_key(flow):
+        message = (
+            "With generated ids, a record that both sides have before the first start is copied to each, and so "
+            "doubled. Unless one side was empty then, choose a `key` that both have."
+        )
+        found.append(Problem(message, flow, "key", warning=True))
     return [*found, *_missing_fields(flow, records)], _description(page, bool(following), records)
 
 

@@ -38,7 +38,7 @@ class Calls(NamedTuple):
 
 
 class HttpOptions(Table, kw_only=True):
-    later_keys = ("complete", "list", "query", "has_more", "since_value", "time_zone", *REST_KEYS)
+    later_keys = ("complete", "list", "query", "has_more", "since_value", "api_time_zone", *REST_KEYS)
 
     path: Annotated[str, about("Appended to `url`, and may have a query. It turns on polling for an inbound flow.")] = (
         ""
@@ -57,7 +57,7 @@ class HttpOptions(Table, kw_only=True):
             "webhooks and polls alike."
         ),
     ] = ""
-    time_zone: Annotated[
+    api_time_zone: Annotated[
         str, about("Of an `updated_field` without a zone, and of a pattern in `since_format`.", default="UTC")
     ] = ""
     deleted_when: Annotated[
@@ -189,9 +189,9 @@ class HttpOptions(Table, kw_only=True):
         if self.since_value:
             check_placeholders("since_value", self.since_value, "since")
         try:
-            ZoneInfo(self.time_zone) if self.time_zone else None
+            ZoneInfo(self.api_time_zone) if self.api_time_zone else None
         except (ZoneInfoNotFoundError, ValueError, OSError):
-            raise ValueError('`time_zone` must be a name such as "Europe/Berlin"') from None
+            raise ValueError('`api_time_zone` must be a name such as "Europe/Berlin"') from None
 
     def _check_rest(self) -> None:
         if not self.is_rest:

@@ -25,7 +25,7 @@ def search(expression: str, document: Any) -> Any:
 
 
 def zone_of(options: HttpOptions) -> tzinfo:
-    return ZoneInfo(options.time_zone) if options.time_zone else UTC
+    return ZoneInfo(options.api_time_zone) if options.api_time_zone else UTC
 
 
 class RecordFields:
