@@ -54,6 +54,8 @@ nav:
           - guide/hub.md
           - guide/queries.md
           - guide/hub-derived.md
+          - guide/hub-warehouse.md
+          - guide/hub-schedules.md
           - guide/hub-changes.md
           - guide/connectors.md
       - Daily work:
@@ -109,6 +111,7 @@ nav:
           - reference/hub/order-tables.md
           - reference/hub/catalogue.md
           - reference/hub/stock.md
+          - reference/hub/derived.md
           - reference/hub/changes.md
           - reference/hub/safeguards.md
           - reference/hub/verification.md
@@ -127,6 +130,7 @@ nav:
           - reference/connectors/woocommerce-catalogue.md
           - reference/connectors/debezium.md
           - reference/connectors/http.md
+          - reference/connectors/http-login.md
           - reference/connectors/kafka.md
           - reference/connectors/rabbitmq.md
           - reference/connectors/sqs.md
@@ -134,10 +138,13 @@ nav:
           - reference/connectors/opensearch.md
           - reference/connectors/neo4j.md
           - reference/connectors/files.md
+          - reference/connectors/delta.md
+          - reference/connector-rules.md
       - Running nodes:
           - reference/certificates.md
           - reference/permissions.md
           - reference/backups.md
+          - reference/encryption.md
           - reference/versions.md
           - reference/diagnostics.md
           - reference/placement.md
