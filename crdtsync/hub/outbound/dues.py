@@ -81,6 +81,7 @@ class DueRecords:
         self._appends: Changes | None = None
         self._queue: queues.Reader | None = None
         self._requests: Requests = []
+        self._requests_max = min(route.flow.batch_size, REQUESTS_MAX)
         self._is_serving = self._has_batch = False
 
     def open(self, news: Signal) -> None:
@@ -129,7 +130,7 @@ class DueRecords:
         assert self._queue is not None
         if self._appends is not None:
             self._appends.take()
-        self._requests = self._queue.take(min(self._flow.batch_size, REQUESTS_MAX))
+        self._requests = self._queue.take(self._requests_max)
         if self._requests and not self._is_serving:  # once for a run of requests, such as a backfill
             counter = state.FORCED + self._flow.name
             self._store.rows.put(counter, self._store.rows.get(counter, 0) + 1)

@@ -8,6 +8,7 @@ look through the same screen, so the removal is an ordinary write, and nothing p
 |--------------|------------------------------------------------------------------------------|
 | `lineage`    | through which foreign keys an entity's records belong to a person            |
 | `rules`      | finds each flow's `Restriction`, and the mistakes in the file                |
+| `columns`    | the columns that get a null, and `hub check` for those that refuse it        |
 | `screen`     | judges a record, and shows it as the flow may see it                         |
 | `dependents` | finds the records whose verdict has changed although they have not           |
 | `dues`       | makes those due in a flow                                                    |

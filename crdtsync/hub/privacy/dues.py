@@ -15,7 +15,9 @@ from crdtsync.hub.store.state import State
 from crdtsync.hub.tasks.feeds import Changes
 from crdtsync.hub.tasks.steps import Signal
 
-STEPS_MAX = 20  # of `Dependents.reconsidered` in one turn, which may hold the pipeline's lock
+# In one turn, which may hold the pipeline's lock.  A database deletes so many in one transaction with their person.
+RECORDS_MAX = 5000
+STEP_RECORDS = 10  # what a step of `Dependents.reconsidered` counts as at least
 
 
 class Watch:
@@ -38,11 +40,13 @@ class Watch:
         if self._steps is None and not self._dependents.is_behind:
             return False
         self._steps = self._steps or self._dependents.reconsidered()
-        for _ in range(STEPS_MAX):
+        room = RECORDS_MAX
+        while room > 0:
             if (verdicts := next(self._steps, None)) is None:
                 self._steps = None
                 self._dependents.store_progress()
                 return self._dependents.is_behind
+            room -= max(len(verdicts), STEP_RECORDS)
             if keys := [key for key, verdict in verdicts.items() if self._is_due(key, verdict.level)]:
                 queues.put(self._store, queues.outbox(self._flow), {"keys": keys}, len(keys))
         return True
@@ -61,6 +65,8 @@ class ScreenedRecords(DueRecords):
     ) -> None:
         super().__init__(pipeline, route, takes_windows=takes_windows, has_run=has_run)
         self._dependents = dependents
+        if takes_windows and not route.flow.rate:
+            self._requests_max = 2 * RECORDS_MAX
         self._watch = Watch(pipeline.state, route.flow.name, dependents, self._has_changed)
 
     def _has_changed(self, key: str, level: Level) -> bool:

@@ -139,6 +139,13 @@ class _Rules:
             for name in sorted(lineage.deciding_fields(topic, entity.name)):
                 if name in entity.fields and entity.fields[name].pii:
                     yield key, f"`{topic}` depends on {name!r}, which is encrypted. Remove pii = true from that field."
+        if lineage.has_rule("regions", entity.name):
+            personal = (name for name, each in entities.items() if each.has_personal_fields)
+            if not any(entity.name in lineage.ancestors("regions", name) for name in personal):
+                yield (
+                    "regions",
+                    f"`regions` is about personal fields, and {entity.name} has none. Give them pii = true.",
+                )
         for source in self._sources[entity.name] if entity.restriction else ():
             if entities[source].is_partitioned and lineage.is_covered("consent", source):
                 yield (

@@ -9,6 +9,7 @@ from crdtsync.hub.connectors import sql
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.catalogue import Column, ColumnKind, ForeignKey, TableDefinition
 from crdtsync.hub.kit.cycles import cycles_in_need
+from crdtsync.hub.privacy.columns import blanked_fields
 from crdtsync.hub.spec import Field, Flow
 
 KINDS: dict[str, ColumnKind] = {  # by the type of a field
@@ -93,13 +94,6 @@ class Likeness:
     def may_be_blanked(self, column: str) -> bool:
         """Whether `regions` can put a null into it."""
         return any(self._column_for(name) == column for name in blanked_fields(self.flow))
-
-
-def blanked_fields(flow: Flow) -> list[str]:
-    """Those in which the flow writes null if they may not go to its system's region."""
-    if flow.restriction is None or not flow.restriction.region:
-        return []
-    return [name for name, field in flow.fields.items() if field.pii and field.placeholder is None]
 
 
 def _column_of_field(name: str, field: Field) -> Column:

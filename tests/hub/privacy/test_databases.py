@@ -2,15 +2,25 @@
 
 import pytest
 
+from crdtsync.cli.commands.hub.records import _why_lines
+from crdtsync.hub.kept import pages
 from crdtsync.hub.operations import actions, views
+from crdtsync.hub.operations.check import check_system
+from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.operations.reconcile import Reconciler
 from crdtsync.hub.operations.why import why
 from tests.hub.clock import clock
 from tests.hub.helpers import until
+from tests.hub.kept.support import reasons, take_back
+from tests.hub.plan.planning import counted
 from tests.hub.privacy.shop import CONSENT, REGIONS
 from tests.hub.whole_databases.databases import has
 
 TWO_WAY = "--two-way"
 WAYS = pytest.mark.parametrize("options", [(), (TWO_WAY,)], ids=["one way", "two ways"])
+LONG_WAYS = pytest.mark.parametrize(
+    "options", [(), pytest.param((TWO_WAY,), marks=pytest.mark.long)], ids=["one way", "two ways"]
+)
 PEOPLE = "SELECT email, phone, address FROM customer JOIN invoice ON customer = customer.id ORDER BY total"
 
 
@@ -18,7 +28,7 @@ def person(n):
     return f"c{n}@example.com", f"555-{n}", f"{n} High Street"
 
 
-@WAYS
+@LONG_WAYS
 def test_rows_and_their_children_follow_the_consent(shop, options):
     site = shop(*options).start(CONSENT)
     site.delivers(1, 3)
@@ -31,6 +41,7 @@ def test_rows_and_their_children_follow_the_consent(shop, options):
     line = next(row["key"] for row in views.sync_state(site.store, entity="line", status="withheld"))
     (withheld,) = why(site.store, f"line:{line}")["withheld"]
     assert withheld["system"] == "crm" and "no consent for marketing: its field `agreed` does not" in withheld["reason"]
+    assert f"Withheld from crm: the record. {withheld['reason']}" in _why_lines(why(site.store, f"line:{line}"))
 
     site.stop()
     site.erp.run("UPDATE customer SET agreed = CASE id WHEN 1 THEN 1 END")
@@ -57,6 +68,7 @@ def test_a_removal_loses_no_edit_of_the_target_and_its_own_deletions_still_count
     assert site.repairs() == 0 and len(site.source()[0]) == 3
 
 
+@pytest.mark.long
 def test_a_cascade_into_a_table_that_is_read_holds_the_removal(shop):
     site = shop(TWO_WAY, on_delete="CASCADE").start({})
     site.delivers(1, 2, 3)
@@ -69,20 +81,36 @@ def test_a_cascade_into_a_table_that_is_read_holds_the_removal(shop):
     assert site.repairs() == 0 and site.source() == before
 
 
+@pytest.mark.long
+@pytest.mark.threads  # for `plan`
 @WAYS
 def test_a_new_rule_removes_many_rows_only_after_an_answer(shop, options):
-    site = shop(*options, customers=14).start({})
+    site = shop(*options, customers=14)
+    site.text = site.text.replace("[[flows]]\n", "[[flows]]\nlatency_max = 0\n")
+    site.start({})
     site.delivers(*range(1, 15))
     site.erp.run("UPDATE customer SET agreed = (id = 1)")
     has(site.crm, "SELECT sum(agreed) FROM customer", [(1,)])
     before = site.source()
+    site.stop()
+    planned = plan(site.config(CONSENT), site.running.node)
+    assert counted(planned, waiting=True) == {("crm", table, "delete"): 13 for table in ("customer", "invoice", "line")}
     questions = site.start(CONSENT).questions(3)
     site.delivers(*range(1, 15))
     site.answer(questions, "hub")
     site.delivers(1)
     assert site.repairs() == 0 and site.source() == before
 
+    kept = next(page.id for _, page in pages.load_all(site.store, list(pages.names(site.store))))
+    assert all("is withheld from crm" in reason for reason in reasons(take_back(site.running, change=kept)).values())
+    site.delivers(1)
+    reconciler = Reconciler(site.store, site.config(CONSENT))
+    rows = [*reconciler.with_store(fix=True), *reconciler.between("erp", "crm")]
+    assert not [row for row in rows if row["differences"] or row["error"]]
+    assert counted(plan(site.config(CONSENT), site.running.node)) == {}
 
+
+@pytest.mark.long
 def test_rows_that_a_person_has_kept_stay_in_a_two_way_target(shop):
     site = shop(TWO_WAY, customers=12).start({})
     site.delivers(*range(1, 13))
@@ -95,7 +123,7 @@ def test_rows_that_a_person_has_kept_stay_in_a_two_way_target(shop):
     site.delivers(*range(1, 13))
 
 
-@WAYS
+@LONG_WAYS
 def test_personal_fields_stay_in_their_region(shop, options):
     site = shop(*options).start(REGIONS)
     until(lambda: len(site.crm.rows(PEOPLE) or ()) == 3)
@@ -113,6 +141,7 @@ def test_personal_fields_stay_in_their_region(shop, options):
         has(site.erp, "SELECT id FROM customer WHERE phone IS NULL", [(2,)])
 
 
+@pytest.mark.long
 def test_verification_and_a_backfill_bring_nothing_back_and_remove_what_has_returned(shop):
     site = shop().start(CONSENT)
     site.delivers(1, 3)
@@ -143,3 +172,21 @@ def test_a_derived_entity_is_computed_only_from_records_with_consent(shop):
     site.erp.run("UPDATE customer SET agreed = (id < 3)")
     has(site.crm, "SELECT total FROM revenue", [(1 + 2,)])
     assert site.repairs() == 0
+
+
+@pytest.mark.long
+@WAYS
+def test_a_new_rule_for_regions_clears_columns_that_refuse_null(shop, options):
+    site = shop(*options).start({})
+    site.delivers(1, 2, 3)
+    before = site.source()
+    (error,) = (row for row in check_system(site.config(REGIONS), "crm") if row["level"] == "error")
+    assert "invoice.address is NOT NULL" in error["message"]
+
+    site.start(REGIONS | {"entities.invoice": 'fields.address = { pii = true, placeholder = "" }'})
+    until(lambda: [row[1:] for row in site.crm.run(PEOPLE)] == [person(1)[1:], (None, ""), person(3)[1:]])
+    assert site.repairs() == 0 and site.source() == before
+    site.crm.run("UPDATE customer SET country = 'US'") if options else site.erp.run(
+        "UPDATE customer SET country = 'US'"
+    )
+    has(site.crm, PEOPLE, [person(1), person(2), person(3)])
