@@ -26,6 +26,7 @@ from crdtsync.hub.ids.ranges.preview import Preview
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.leases.settings import coordinator_for
 from crdtsync.hub.operations.reading import Row
+from crdtsync.hub.privacy.columns import refused_blanks
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.triggers.advice import foresee
 
@@ -169,7 +170,7 @@ def _system(
         with closing(new_connector(config, name)) as connector:
             found += connector.validate()
             checks = chain(_connected(connector), id_problems(config, connector), related_tables(config, connector))
-            for problem in checks if connect else ():
+            for problem in chain(checks, refused_blanks(connector)) if connect else ():
                 if problem not in found:
                     found.append(problem)
             seen = connector.seen_by_check()

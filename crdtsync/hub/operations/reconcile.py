@@ -35,6 +35,7 @@ from crdtsync.hub.operations.listing import Listed, Listing
 from crdtsync.hub.operations.reading import Row, shown
 from crdtsync.hub.operations.sides import Difference, Side, sides_of
 from crdtsync.hub.partitions.layout import part_in
+from crdtsync.hub.privacy.screen import Withheld
 from crdtsync.hub.spec import Entity, Flow, HubConfig
 from crdtsync.hub.store import codec, state
 from crdtsync.hub.store.pii import Cipher
@@ -295,7 +296,7 @@ class Reconciler:
         with self._connected(first, outcome) as connector:
             for key, ours in self._records(connector, first, outcome):
                 packed = theirs.pop(key, None)
-                if ours is not None and packed is None:
+                if ours is not None and packed is None and not self._is_withheld(second, key):
                     outcome.add(key, [Difference("extra")])
                 elif ours is not None and packed is not None and (other := codec.unpack(packed)) is not None:
                     names = [name for name in ours if name in other and not same(ours[name], other[name])]
@@ -305,8 +306,13 @@ class Reconciler:
                     if names:
                         outcome.add(key, [Difference("differing", n, ours[n], other[n], n in personal) for n in names])
             for key in (key for key, packed in theirs.items() if codec.unpack(packed) is not None):
-                outcome.add(key, [Difference("missing")])
+                if not self._is_withheld(first, key):
+                    outcome.add(key, [Difference("missing")])
         return outcome.row
+
+    def _is_withheld(self, side: Side, key: str) -> bool:
+        is_restricted = side.writer is not None and side.writer.flow.restriction is not None
+        return is_restricted and isinstance(side.states(self._store, [key])[0][0], Withheld)
 
     def _has(self, side: Side, key: str, name: str, values: dict[str, Any]) -> bool:
         """Whether a system's value is the store's, or its own form of that."""
