@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from crdtsync.query.feed import Cursor, FeedLost, Page, Position, Source
+from crdtsync.rows.keys import NAME_MAX
 
 SETTLED, PARKING = b"\x81\x02", "~moving-"  # as in hub/records/settled.py and merged.py
 
@@ -77,7 +78,8 @@ class BareKeys:
         return self._prefix + hub_key.removeprefix(self._hub_prefix)
 
     def _hub_key(self, key: str) -> str:
-        return self._hub_prefix + key.removeprefix(self._prefix)
+        """A key that has to be cut is longer than any that the hub has."""
+        return (self._hub_prefix + key.removeprefix(self._prefix)).encode()[:NAME_MAX].decode(errors="ignore")
 
     def _is_bare(self, key: str, packed: object) -> bool:
         if not isinstance(packed, bytes) or key.startswith(PARKING, len(self._prefix)):

@@ -23,10 +23,11 @@ def test_the_examples_print_what_the_guide_says(tmp_path: Path) -> None:
     done = subprocess.run(program, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=120)
     assert (done.stderr, done.stdout) == ("", "".join(fenced(GUIDE, "output")))
 
-    requests, commands = fenced(GUIDE, "sh")
+    commands, requests = fenced(GUIDE, "sh")
     with crdtsync.open(tmp_path / "data") as node, crdtsync.serve(node) as server, served(node) as http:
         words = shlex.split(requests)
         assert len(ok(http.post("sql", json=json.loads(words[words.index("-d") + 1])))["rows"]) == 2
         runs = [shlex.split(line.partition(" > ")[0], comments=True)[1:] for line in commands.splitlines()]
         results = [call(*run, "--node", server.address) for run in runs if len(run) > 1 and "--live" not in run]
-        assert [(each.code, "Kettle" in each.out) for each in results] == [(0, True), (0, True), (0, False)]
+        assert [(each.code, "Kettle" in each.out) for each in results] == [(0, False), (0, False), (0, True), (0, True)]
+        assert "product" in results[0].out and "barcode" in results[1].out

@@ -114,9 +114,9 @@ def answer(running, query):
     return [tuple(row.values()) for row in running.node.sql(query)]
 
 
-def becomes(running, query, rows, seconds=10):
+def becomes(running, query, rows):
     with suppress(AssertionError):  # the last line says more
-        until(lambda: answer(running, query) == rows, seconds)
+        until(lambda: answer(running, query) == rows)
     assert answer(running, query) == rows
 
 
@@ -218,8 +218,7 @@ def test_chinook(database, connect, kind):
         with source.cursor() as cursor:
             cursor.executescript(script)
         counts, queries = ([re.sub(r"(?<=\w)_", "", query) for query in each] for each in (counts, queries))
-    running = connect(source, database("sqlite"))
-    for query in counts:
-        becomes(running, query, source.run(query), 120)
-    for query in queries:
+    running, rows = connect(source, target := database("sqlite")), list(map(source.run, counts))
+    until(lambda: all(target.rows(query) == count for query, count in zip(counts, rows, strict=True)), 240)
+    for query in (*counts, *queries):
         assert comparable(answer(running, query)) == comparable(source.run(query)), query
