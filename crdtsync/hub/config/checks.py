@@ -10,7 +10,7 @@ from typing import Any
 
 from crdtsync.config import is_loopback, split_address
 from crdtsync.errors import ConfigError
-from crdtsync.hub.config import changes, columns, derived, keyless, partitions, schedules, stock
+from crdtsync.hub.config import changes, columns, derived, keyless, logins, partitions, schedules, stock
 from crdtsync.hub.config.ids import problems as id_problems
 from crdtsync.hub.connector import Connector, Notes, Problem
 from crdtsync.hub.connectors import connector_class
@@ -111,6 +111,7 @@ def problems(config: HubConfig) -> Findings:
         yield from _entity(config, entity)
     yield from derived.problems(config)
     yield from partitions.problems(config)
+    yield from logins.problems(config)
     mistakes = [found for index, flow in enumerate(config.flows) for found in _flow(config, flow, ("flows", index))]
     yield from mistakes or list(id_problems(config)) or list(restrict(config)) or config.extension.problems(config)
     for name in () if mistakes else config.systems:

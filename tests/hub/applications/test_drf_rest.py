@@ -45,7 +45,7 @@ system = "crm"
 entity = "customer"
 direction = "both"
 format = "rest"
-path = "cursor/"
+path = "cursor/?page_size=60"
 key = "code"
 map = { name = "name", note = "note" }
 updated_field = "updated"
@@ -110,7 +110,7 @@ def test_two_way_through_kills_and_expiring_tokens(site, postgres_dsn, tmp_path)
     database.key_by_code()
     log = survive_kills(tmp_path, TWO_WAY, api, database, environment=variables | {"DSN": postgres_dsn})
     tokens = api.refresh_tokens()
-    assert len(tokens) > 5 and "o 400" not in api.answers()
+    assert len(tokens) > 5 and "o 400" not in api.answers(), api.answers()
     files = b"".join(path.read_bytes() for path in (tmp_path / "node").rglob("*") if path.is_file())
     assert not [token for token in tokens if token in log or token.encode() in files]
 

@@ -274,6 +274,18 @@ def test_mistakes_in_the_file(settings, message):
         crdtsync.hub.parse(hub_file(settings))
 
 
+def test_two_systems_may_not_share_a_refresh_token_that_rotates():
+    text = "".join(f'[systems.{name}]\ntype = "http"\nurl = "{URL}"\n{REFRESHING}\n' for name in ("crm", "billing"))
+    with pytest.raises(ConfigError, match="crm has the same refresh token"):
+        crdtsync.hub.parse(text, environment={"REFRESH": "the same"})
+    crdtsync.hub.parse(text.replace("refresh_token", "rotates = false, refresh_token"), environment={"REFRESH": "same"})
+
+
+def test_a_key_that_is_sent_as_the_user_is_left_out_of_errors(api, provider):
+    provider.before_request = lambda request: answer(401, "Invalid API key: the key")
+    assert api('user = "the key"').request("GET", ITEMS).body == b'"Invalid API key: ***"'
+
+
 def test_a_missing_library_names_the_extra(monkeypatch):
     monkeypatch.setitem(sys.modules, "oauthlib", None)
     with pytest.raises(ConfigError, match=r"crdtsync\[oauth\]"):

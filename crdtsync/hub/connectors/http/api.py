@@ -129,6 +129,7 @@ class Api:
         if response.status < 300:
             return response
         secrets = [headers.get("authorization", "").rpartition(" ")[2], *self._settings.query_keys.values()]
+        secrets += [] if self._settings.password else [self._settings.user]  # some APIs take their key as the user
         for secret in (secret for secret in secrets if len(secret) >= SECRET_LENGTH_MIN):
             in_json = json.dumps(secret)[1:-1].replace("/", "\\/")
             for form in (secret, in_json, quote(secret, safe=""), quote_plus(secret)):

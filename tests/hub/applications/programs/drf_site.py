@@ -59,8 +59,9 @@ ANSWERS = Counter()  # by "api 200", "o 400" and so on
 
 def counting(respond):
     def count(request):
+        is_whole = len(request.body) == int(request.META.get("CONTENT_LENGTH") or 0)  # its sender may have been killed
         response = respond(request)
-        ANSWERS[f"{request.path.split('/')[1]} {response.status_code}"] += 1
+        ANSWERS[f"{request.path.split('/')[1]} {response.status_code if is_whole else 'cut off'}"] += 1
         return response
 
     return count
@@ -105,6 +106,7 @@ class Customers(viewsets.ModelViewSet):
 
 class ByCursor(pagination.CursorPagination):
     ordering = "id"
+    page_size_query_param = "page_size"
 
 
 router = routers.SimpleRouter()
