@@ -243,7 +243,7 @@ class Poller:
             each.attempt(worker.error)
         if (yield from self._reader.poll(worker)):
             for each in runs:
-                each.finish()
+                each.finish(each.attempted_at)
             self.began_at = began_at
             self._began, self._due = now, worker.clock.monotonic() + self._interval
             finished, self._finished = self._finished, Signal()

@@ -2,8 +2,8 @@
 
 - A new or changed flow is due at once.
 - A run is due until it is complete, so it goes on after a failure, a kill or a failover.
-- It covers all that happened before its last attempt began, and the next run is the first after that moment.  So one
-  run makes up for any number that were missed.
+- It covers at least what happened before its last attempt began, and the next run is the first after what it has
+  covered.  So one run makes up for any number that were missed.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Runs:
         self._rows, self._clock, self._flow, self._direction = store.rows, store.clock, flow, direction
         now = self._clock.time()
         self.last = load(store, flow.name, direction, fingerprint) or Run(fingerprint, now)
-        self.attempted_at: float | None = None  # while an attempt is under way, when it began
+        self.attempted_at = 0.0  # when the last attempt began
         if self.last.finished is not None:  # the file may have another schedule now
             covered = self.last.covered if self.last.covered < now + SKEW_MAX else 0
             self._store(due=self._after(covered) if covered else now, covered=covered)
@@ -70,10 +70,8 @@ class Runs:
             self._store(error=error)
         self.attempted_at = now
 
-    def finish(self) -> None:
-        """The attempt has taken all that happened before it began."""
-        assert self.attempted_at is not None
-        covered, self.attempted_at = self.attempted_at, None
+    def finish(self, covered: float) -> None:
+        """The attempt has taken all that happened before `covered`, which is not before its beginning."""
         self._store(finished=self._clock.time(), covered=covered, due=self._after(covered))
         log.info("%s (%s): the scheduled run is complete", self._flow.name, self._direction)
 

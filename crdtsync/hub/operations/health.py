@@ -160,7 +160,7 @@ def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
 
 
 def _slow(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> Iterator[str]:
-    if flow.tier == "batch" or flow.schedule:
+    if flow.tier == "batch":
         return
     if row["lag"] and row["freshness"] > flow.latency_max + STALLED_SECONDS:
         yield f"It has a backlog, and has made no progress for {row['freshness']:,.0f} s."

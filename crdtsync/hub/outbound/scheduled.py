@@ -44,7 +44,6 @@ class ScheduledLoop(DeliveryLoop):
             runs = self._in_run[each] = self._runs[each]
             if each not in before:
                 runs.attempt(each.worker.error)
-                self._next_batch = 0
         return list(self._in_run) or (flows if self._has_requests(flows) else [])
 
     def _due(self, flows: Sequence[Delivery]) -> list[Delivery]:
@@ -75,16 +74,18 @@ class ScheduledLoop(DeliveryLoop):
             yield Wait(woken, seconds - REST_MIN)
 
     def _takes_changes(self) -> bool:
-        return bool(self._in_run) and super()._takes_changes()
+        """The tier `batch` keeps its interval only while a first copy is still being read."""
+        is_read = all(each.first_copy.is_read() for each in self._in_run)
+        return bool(self._in_run) and (is_read or super()._takes_changes())
 
     def _commit(self, dues: Dues, asked: float) -> None:
         super()._commit(dues, asked)
-        if all(_has_delivered(each, runs) for each, runs in self._in_run.items()):
+        if self._in_run and all(_has_delivered(each, runs) for each, runs in self._in_run.items()):
+            covered = min(each.delivered_until for each in self._in_run)
             for runs in self._in_run.values():
-                runs.finish()
+                runs.finish(covered)
             self._in_run = {}
 
 
 def _has_delivered(delivery: Delivery, runs: Runs) -> bool:
-    began = runs.attempted_at
-    return began is not None and delivery.first_copy.is_done and delivery.delivered_until >= began
+    return delivery.first_copy.is_done and delivery.delivered_until >= runs.attempted_at

@@ -7,7 +7,7 @@ from datetime import datetime
 import pytest
 
 from crdtsync.cli.commands.hub.flows import _status_lines
-from crdtsync.hub.connector import Connector, Event, Page
+from crdtsync.hub.connector import Connector, Event, Page, Result
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.store import state
@@ -290,3 +290,56 @@ def test_a_database_gets_parents_and_children_in_one_run(site, tmp_path):
     for table in "orders", "lines":
         assert sql("copy.db", f"SELECT * FROM {table}") == sql("erp.db", f"SELECT * FROM {table}")
     assert site.status()["dead_letters"] == 0
+
+
+def test_the_first_copy_of_a_batch_flow_does_not_wait_for_its_interval(site, systems):
+    systems["erp"].put("a", n=1)
+    site = site(EXPORT + 'tier = "batch"\nevery = "1h"')
+    assert (site.row()["schedule"]["state"], systems["lake"].get("a", "n")) == ("done", 1)
+
+
+def test_a_run_that_lasts_past_the_next_one_stands_for_it(hub, site, systems):
+    site = site(EXPORT)
+    systems["erp"].down = True
+    site.hub.stop()
+    clock.virtual.now += site.next_run() - 2 - clock.time()
+    changed = EXPORT.replace("batch_size = 2", 'resource = "new"').replace('"in"', '"in"\nresource = "new"')
+    hub(changed)  # its first copy waits for the source
+    clock.sleep(3)
+    began = site.row()["schedule"]["last_run"]
+    systems["erp"].down = False
+    site.await_run()
+    clock.sleep(1)
+    assert site.row()["schedule"]["last_run"] == began
+
+
+def test_a_standby_knows_the_last_run_and_makes_the_next(virtual_cluster, hub, systems):
+    first, second = virtual_cluster(2)
+    clock.virtual.now += (DAY / 2 - clock.time()) % DAY
+    text = '[hub]\nfailover_after = "1s"\n' + EXPORT.replace(
+        'Log"\n', 'Log"\nnodes = ["node0", "node1"]\nquorum = false\n'
+    )
+    site = Site(lambda file: hub(file, node=first), text, "out")
+    standby = hub(text, node=second)
+    systems["erp"].put("a", n=1)
+    clock.sleep(1)
+    last, due = site.row()["schedule"]["last_run"], site.next_run()
+    site.hub.stop()
+    site.store = standby.pipeline.state
+    until(lambda: "lake" in standby.roles)
+    clock.sleep(1)
+    assert (site.row()["schedule"]["last_run"], systems["lake"].get("a")) == (last, None)
+    site = Site(lambda file: standby if isinstance(file, str) else hub(file, node=second), text, "out")
+    site.restart_at(due + 1)
+    until(lambda: systems["lake"].get("a", "n") == 1)
+
+
+def test_a_run_that_hangs_degrades_the_hub(site, systems):
+    site = site(EXPORT)
+    systems["erp"].put("a", n=1)
+    systems["lake"].answer = lambda write: Result("retry", "busy", retry_after=600)
+    until(lambda: site.row()["lag"])
+    site.restart_at(site.next_run())
+    site.await_state("running")
+    assert clock.virtual.run_until(lambda: site.row()["degraded"], 15, 2)
+    assert "has made no progress" in site.row()["degraded"][0]
