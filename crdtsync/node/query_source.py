@@ -34,6 +34,7 @@ class QuerySource:
     def __init__(self, local: LocalReplica, queries: Queries) -> None:
         self.lock = local.store.lock
         self._local, self._queries = local, queries
+        self._last_read: tuple[object, Clock, str, Any] = (None, {}, "", None)  # a bucket's rows, clock, key and value
 
     def cursor(self, bucket: str, prefix: str, after: Position | None) -> FeedCursor:
         """Return a cursor at a saved position, or at the end of the feed. Raises FeedLost, BucketNotHeld."""
@@ -63,9 +64,14 @@ class QuerySource:
 
     def register(self, bucket: str, key: str) -> Any:
         """Return the value of a register, or None. There is none under a key that is too long."""
-        if len(key.encode()) > NAME_MAX:
+        rows, (last_rows, clock, last_key, value) = self._local.store.core.named.get(bucket), self._last_read
+        if rows is None or len(key.encode()) > NAME_MAX:
             return None
-        return Bucket(self._local, bucket, self._queries).lwwregister(key).value
+        if rows is not last_rows or key != last_key or rows.clock != clock:  # a program may poll an empty table
+            with self.lock:
+                value = Bucket(self._local, bucket, self._queries).lwwregister(key).value
+                self._last_read = rows, dict(rows.clock), key, value
+        return value
 
     def keys(self, bucket: str, prefix: str, after: str) -> Iterator[str]:
         """Yield the keys with this prefix after the key `after`, in order."""

@@ -75,9 +75,8 @@ class Catalogue:
 
     # -- names
 
-    def resolved(self, table: TableName, bucket: str) -> Selection:
-        """Return the records that a query of `bucket` means. Those with exactly this name come first."""
-        written = Selection.whole(table.bucket or bucket, table.name)
+    def resolved(self, table: TableName, written: Selection, bucket: str) -> Selection:
+        """Return the records that a query of `bucket` means. The `written` ones, with exactly this name, come first."""
         meanings = [(written.bucket, table.name)]
         if table.bucket is not None:  # it may be a schema of the database
             meanings.append((bucket, f"{table.bucket}.{table.name}"))
@@ -94,9 +93,10 @@ class Catalogue:
         return description is not None and description.has_bare_keys
 
     def _names(self, bucket: str) -> _Names:
-        packed = None
-        with suppress(BucketNotHeld):
+        try:
             packed = self._host.register(bucket, descriptions.NAMES)
+        except BucketNotHeld:
+            packed = None
         if packed is None:
             return _NO_NAMES
         names = self._published.get(bucket)

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from hashlib import blake2b
+from itertools import repeat
 from pathlib import Path
 from typing import TypeVar
 
@@ -143,7 +144,7 @@ class Engine:
         """Return the records that the names of a query's tables stand for."""
         if parsed.is_literal:
             return parsed.written
-        meant = tuple(self._catalogue.resolved(table, bucket) for table in parsed.tables)
+        meant = tuple(map(self._catalogue.resolved, parsed.tables, parsed.written, repeat(bucket)))
         return parsed.written if meant == parsed.written else meant
 
     def _visible(self, request: Request, whole: tuple[Selection, ...]) -> tuple[Selection, ...]:
