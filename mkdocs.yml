@@ -52,6 +52,7 @@ nav:
           - guide/hub-order-tables.md
       - Other systems and your own rules:
           - guide/hub.md
+          - guide/hub-rest.md
           - guide/queries.md
           - guide/hub-derived.md
           - guide/hub-warehouse.md
@@ -63,6 +64,7 @@ nav:
           - guide/hub-operations.md
           - guide/console.md
           - guide/hub-history.md
+          - guide/hub-consent.md
       - Production:
           - guide/production.md
           - guide/sizing.md
@@ -101,6 +103,7 @@ nav:
       - The hub:
           - reference/hub/file.md
           - reference/hub/records.md
+          - reference/hub/consent.md
           - reference/hub/schemas.md
           - reference/hub/values.md
           - reference/hub/ids.md
@@ -152,6 +155,7 @@ nav:
       - Programming:
           - reference/python-api.md
           - reference/types.md
+          - reference/sql.md
           - reference/client.md
           - reference/feed.md
           - reference/http-api.md
