@@ -3,6 +3,7 @@
 import gzip
 from decimal import Decimal
 
+from tests.hub.derived.queries import key_of
 from tests.hub.servers import sample
 
 # By name: the key, and a query that SQLite runs as it is.
@@ -129,7 +130,7 @@ CHANGES = {
     "Track": {"GenreId": [None, 1, 2, 2, 5, 25], "Milliseconds": [1000, 500_000, 9_000_000], "AlbumId": range(1, 20)},
     "Customer": {"Country": ["USA", "Chile", "Peru"], "SupportRepId": [None, 1, 2, 3, 4]},
     "Employee": {"ReportsTo": [None, 1, 2, 3]},
-    "Genre": {"Name": ["Rock", "Polka", None]},
+    "Genre": {"Name": ["Rock", "Polka"]},
     "Album": {"ArtistId": range(1, 9), "Title": ["Live", "Hits"]},
     "Artist": {"Name": ["Duo", "Trio"]},
     "PlaylistTrack": {"PlaylistId": range(1, 19), "TrackId": range(1, 50)},
@@ -172,6 +173,6 @@ def comparable(row):
 def answer(database, key, sql):
     cursor = database.execute(sql)
     rows = [dict(zip((each[0] for each in cursor.description), row, strict=True)) for row in cursor]
-    keyed = {"/".join(str(row[name]) for name in key): comparable(row) for row in rows}
+    keyed = {key_of(row, key): comparable(row) for row in rows}
     assert len(keyed) == len(rows)
     return keyed

@@ -9,6 +9,7 @@ import pytest
 from crdtsync.hub import parse
 from crdtsync.hub.operations.check import check
 from crdtsync.hub.operations.why import why
+from tests.hub.clock import clock
 from tests.hub.derived import chinook
 from tests.hub.derived.queries import entity
 from tests.hub.helpers import flow, system, until
@@ -113,10 +114,11 @@ def test_an_analysts_entities_and_the_guides_on_chinook_under_random_changes_and
         derived = {name: each for name, each in running.pipeline.config.entities.items() if each.sql}
         database.execute("PRAGMA foreign_keys = OFF")
         for turn in range(4):
+            until(lambda running=running: running.node.get("own_figures:1"), 600)
+            clock.sleep(15)
             for name, each in derived.items():
                 expected = chinook.answer(database, [each.key] if isinstance(each.key, str) else each.key, each.sql)
-                expected = {key: row for key, row in expected.items() if "None" not in key.split("/")}
-                until(lambda name=name, expected=expected, node=running.node: records(node, name) == expected, 120)
+                assert records(running.node, name) == expected, name
             query = "SELECT BillingCountry, count(*), round(sum(Total), 2) FROM Invoice GROUP BY 1"
             has(
                 SQLite(tmp_path / "copy.db"),
