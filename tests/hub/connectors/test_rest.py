@@ -208,6 +208,14 @@ def test_an_idempotency_key_is_not_trusted_after_a_day(rest, connect, monkeypatc
     assert (send(connector, write).status, len(rest.sent("POST"))) == ("rejected", 1)
 
 
+def test_a_lost_creation_is_found_in_the_apis_spelling(rest, connect):
+    connector, write = connect(file(rest)), creation("Ann@Example.org", title="Ann")
+    rest.fail_once("POST", (500, {}, {}))
+    assert send(connector, write).status == "retry"
+    rest.edit(1, sku="ann@example.org")
+    assert (send(connector, write).status, len(rest.items)) == ("ok", 1)
+
+
 def test_an_archived_record_does_not_hide_a_lost_creation(rest, connect):
     connector, write = connect(file(rest, BY_SKU + 'deleted_when = "archived"')), creation("A", title="Lamp")
     rest.fail_once("POST", (500, {}, {}))
@@ -386,6 +394,15 @@ def test_a_record_that_an_insert_has_pushed_to_the_next_page_is_no_endless_pagin
     assert len(scan(connect(file(rest, BY_SKU + 'paging = "offset"')))) == 4
 
 
+def test_what_a_response_says_about_another_list_does_not_end_the_paging(rest, connect):
+    def answer(request):
+        start = int(request.query.get("offset", 0))
+        return 200, {"tags": {"has_more": False}, "found": {"list": RECORDS[start : start + 2]}}, {}
+
+    rest.answer = answer
+    assert len(scan(connect(file(rest, BY_SKU + 'paging = "offset"\nrecords = "found.list"')))) == 5
+
+
 def test_a_missing_first_page_is_a_failure(rest, connect):
     rest.answer = lambda _: (404, {}, {})
     with pytest.raises(Unavailable, match="answered 404"):
@@ -506,7 +523,8 @@ class Items:
         return {each["sku"]: (each["title"], each["quantity"]) for each in records}
 
 
+@pytest.mark.long
 class TestBothWays(TwoWayContract):
-    @pytest.fixture(params=['updated_field = "at"', pytest.param("", marks=pytest.mark.long)])
+    @pytest.fixture(params=['updated_field = "at"', ""])
     def two_way(self, rest, request):
         return Items(rest, request.param)

@@ -18,6 +18,7 @@ MORE = {"hasmore", "hasnext", "hasnextpage", "morerecords"}
 TOTALS = {"total", "count", "totalcount", "totalitems", "totalresults", "totalsize", "xtotalcount", "xwptotal"}
 PAGE_COUNTS = {"totalpages", "pagecount", "xtotalpages", "xwptotalpages"}
 NEXT = re.compile(r"(odata)?next(page|records)?(url|uri|link|cursor|token|offset)?")
+ABOUT_PAGES = re.compile("meta|pag|links|info|cursor|additional")  # in the names of the objects that have those
 USUAL_PAGE_SIZES = (10, 20, 25, 30, 50, 100, 200, 250, 500, 1000)
 
 
@@ -54,21 +55,21 @@ class Paging:
     def _numbered(self, page: Listed) -> str:
         given, is_page = parameter_of(page.url, self.parameter) or "", self._options.paging == "page"
         current = int(given) if given.isdecimal() else int(is_page)
-        if is_page and current >= (_number(page, PAGE_COUNTS) or current + 1):
+        if is_page and current >= (self._number(page, PAGE_COUNTS) or current + 1):
             return ""
         return with_parameter(page.url, self.parameter, current + (1 if is_page else len(page.records)))
 
     def _link(self, page: Listed) -> str | None:
         if link := NEXT_LINK.search(page.response.headers.get("link", "")):
             return link[1]
-        links = (value for _, value in _next_fields(page) if _is_link(value))
+        links = (value for _, value in self._next_fields(page) if _is_link(value))
         return next(links, None) if self._options.is_rest else None
 
     def _has_more(self, page: Listed) -> bool | None:
         if self._options.has_more:
             found = search(self._options.has_more, page.document)
             return None if found is None else bool(found)
-        flags = (value for _, name, value in _fields(page.document) if name in MORE and isinstance(value, bool))
+        flags = (value for _, name, value in self._fields(page.document) if name in MORE and isinstance(value, bool))
         return next(flags, None)
 
     def proof_of_more(self, last: Listed, *, is_first: bool) -> str:
@@ -81,48 +82,46 @@ class Paging:
             return ""
         if self._options.next and (not is_first or self._is_named(last)):
             return ""
-        if names := [path for path, value in _next_fields(last) if value]:
+        if names := [path for path, value in self._next_fields(last) if value]:
             return f"has a further page at `{names[0]}`"
         is_unpaged = is_first and last.url == self._first_url
-        return "has further pages" if is_unpaged and (_number(last, PAGE_COUNTS) or 0) > 1 else ""
+        return "has further pages" if is_unpaged and (self._number(last, PAGE_COUNTS) or 0) > 1 else ""
 
     def _is_named(self, page: Listed) -> bool:
         """Whether the response has the field of `next`, even if that is empty."""
-        return any(path == self._options.next for path, _, _ in _fields(page.document))
+        return any(path == self._options.next for path, _, _ in self._fields(page.document))
 
     def sign_of_more(self, last: Listed, count: int, *, is_first: bool) -> str:
         """Like `proof_of_more`, for what only suggests it.  `count` is the number of records on all pages."""
         if self._options.paging == "none":
             return ""
-        if (total := _number(last, TOTALS)) is not None:
+        if (total := self._number(last, TOTALS)) is not None:
             return f"counts {total:,} records, and has listed {count:,}" if total > count else ""
-        is_described = self._options.next or self._has_more(last) is not None or any(_next_fields(last))
+        is_described = self._options.next or self._has_more(last) is not None or any(self._next_fields(last))
         if self.is_numbered or is_described or not is_first:
             return ""
         sizes = [value for name, value in parse_qsl(urlsplit(last.url).query) if plain_name(name) in SIZES]
         is_full = count in USUAL_PAGE_SIZES or str(count) in sizes
         return f"has listed exactly {count:,} records, which may be only its first page" if is_full else ""
 
+    def _fields(self, document: Any, prefix: str = "", depth: int = 3) -> Iterator[tuple[str, str, Any]]:
+        """(path, plain name, value) of what a response has beside its records, or says about its pages."""
+        for name, value in document.items() if isinstance(document, dict) and depth else ():
+            yield prefix + name, plain_name(name), value
+            if ABOUT_PAGES.search(plain_name(name)) or self._options.records.startswith(f"{prefix}{name}."):
+                yield from self._fields(value, f"{prefix}{name}.", depth - 1)
 
-def _fields(document: Any, prefix: str = "", depth: int = 3) -> Iterator[tuple[str, str, Any]]:
-    """(path, plain name, value) of what a response has around its arrays."""
-    for name, value in document.items() if isinstance(document, dict) and depth else ():
-        yield prefix + name, plain_name(name), value
-        yield from _fields(value, f"{prefix}{name}.", depth - 1)
+    def _next_fields(self, page: Listed) -> Iterator[tuple[str, Any]]:
+        for path, name, value in self._fields(page.document):
+            if NEXT.fullmatch(name):
+                yield path, (value.get("href") or value.get("link") or value) if isinstance(value, dict) else value
 
-
-def _next_fields(page: Listed) -> Iterator[tuple[str, Any]]:
-    for path, name, value in _fields(page.document):
-        if NEXT.fullmatch(name):
-            yield path, (value.get("href") or value.get("link") or value) if isinstance(value, dict) else value
+    def _number(self, page: Listed, names: set[str]) -> int | None:
+        values = [value for _, name, value in self._fields(page.document) if name in names]
+        values += [value for name, value in page.response.headers.items() if plain_name(name) in names]
+        return max((int(str(value)) for value in values if re.fullmatch(r"[0-9]{1,15}", str(value))), default=None)
 
 
 def _is_link(value: Any) -> bool:
     """A cursor in base64 can begin with a slash too."""
     return isinstance(value, str) and bool(re.match(r"https?://|(/[^?]*)?\?", value))
-
-
-def _number(page: Listed, names: set[str]) -> int | None:
-    values = [value for _, name, value in _fields(page.document) if name in names]
-    values += [value for name, value in page.response.headers.items() if plain_name(name) in names]
-    return max((int(str(value)) for value in values if re.fullmatch(r"[0-9]{1,15}", str(value))), default=None)

@@ -41,19 +41,22 @@ class Finder:
         """
         if self._call is None:
             return self._in_index(values, is_repeat)
-        alike = None
-        for records, has_next in self._answers(self._call, values[0]):
-            found = self._ids_by_values(records)
-            if values in found:
-                return found[values]
-            alike = alike or _alike(found, values)
-            others = [
-                each for each in records if values[0].casefold() not in str(search(self.fields[0], each)).casefold()
-            ]
-            if has_next and others:
-                self._call = None
-                return self._in_index(values, is_repeat)
+        text = values[0]
+        spellings = [text, text.strip(), text.strip().lower(), text.strip().upper()] if is_repeat else [text]
+        alike, call = None, self._call
+        for spelling in filter(None, dict.fromkeys(spellings)):
+            for records, has_next in self._answers(call, spelling):
+                found = self._ids_by_values(records)
+                if values in found:
+                    return found[values]
+                alike = alike or _alike(found, values)
+                if has_next and not all(self._contains(record, spelling) for record in records):
+                    self._call = None  # the API ignores the filter
+                    return self._in_index(values, is_repeat)
         return alike if is_repeat else None
+
+    def _contains(self, record: Any, text: str) -> bool:
+        return text.casefold() in str(search(self.fields[0], record)).casefold()
 
     def finds(self, record: Record | None) -> bool:
         """Whether the look-up works, as far as one listed record can show."""
