@@ -123,8 +123,9 @@ class Resource:
 
     def first_record(self) -> Record | None:
         for page, _ in self.poller.pages(self.poller.url, warns=False):
-            if found := next((record for record in page.records if self.id_of(record) is not None), None):
-                return found
+            records: list[Record] = [record for record in page.records if self.id_of(record) is not None]
+            if records:
+                return records[0]
         return None
 
     def shows_records(self) -> bool:
