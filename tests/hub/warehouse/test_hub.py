@@ -23,6 +23,7 @@ def has(lake, name, columns, expected):
     assert lake.rows(name, *columns.split()) == expected
 
 
+@pytest.mark.long
 def test_a_database_is_copied_and_followed_through_migrations(hub, written, shop, lake):
     shop.run(
         'CREATE TABLE "order lines" (a INTEGER, b TEXT, at DATETIME, PRIMARY KEY (a, b))',
@@ -77,6 +78,7 @@ def test_a_history_begins_with_the_rows_that_exist_and_has_every_version(hub, wr
     assert is_in_step(running)
 
 
+@pytest.mark.long
 def test_a_version_that_does_not_fit_is_the_only_dead_letter(hub, written, shop, lake):
     running = hub(written(shop, lake, "history"))
     has(lake, "customer", "name", [("Ada",), ("Grace",)])
@@ -86,7 +88,7 @@ def test_a_version_that_does_not_fit_is_the_only_dead_letter(hub, written, shop,
     assert "decimal(8,2)" in letter["reason"]
 
 
-@pytest.mark.parametrize("mode", ["current", "history"])
+@pytest.mark.parametrize("mode", [pytest.param("current", marks=pytest.mark.long), "history"])
 def test_verification_repairs_a_table_and_forget_reaches_its_old_files(hub, written, shop, lake, tmp_path, mode):
     shop.run("INSERT INTO customer VALUES (3, 'Gone', 0)")
     running = hub(written(shop, lake, mode))
@@ -109,6 +111,7 @@ def test_verification_repairs_a_table_and_forget_reaches_its_old_files(hub, writ
     has(lake, "customer", "id name", [(2, "Grace")])
 
 
+@pytest.mark.long
 def test_a_table_of_somebody_elses_holds_up_only_its_own_flow(hub, written, shop, lake, tmp_path):
     shop.run("CREATE TABLE coupon (code TEXT PRIMARY KEY)", "INSERT INTO coupon VALUES ('ten')")
     text = written(shop, lake)
@@ -125,3 +128,25 @@ def test_a_table_of_somebody_elses_holds_up_only_its_own_flow(hub, written, shop
 def test_init_refuses_to_read_a_lake(shop, lake, tmp_path):
     for done in init(tmp_path, lake, shop), init(tmp_path, shop, lake, options=["--two-way"]):
         assert done.code and "only written" in done.err
+
+
+def test_a_withdrawal_of_consent_erases_the_versions_before_it(hub, written, shop, lake):
+    shop.run("ALTER TABLE customer ADD COLUMN agrees BOOLEAN", "UPDATE customer SET agrees = 1")
+    text = written(shop, lake, "history").replace('every = "500ms"', 'every = "500ms"\npurpose = "analytics"')
+    hub(text.replace("[entities.customer]", '[entities.customer]\nconsent = "agrees"'))
+    has(lake, "customer", "name", [("Ada",), ("Grace",)])
+    edits = "name = 'Ada Byron'", "name = 'Ada King'", "agrees = 0", "name = 'Countess'", "agrees = 1", "credit = 1"
+    shop.run(*(f"UPDATE customer SET {edit} WHERE id = 1" for edit in edits))
+    has(lake, "customer", "name", [("Countess",), ("Countess",), ("Grace",)])
+    assert lake.mentions("customer", "Ada") == []
+
+
+@pytest.mark.long
+def test_a_scheduled_flow_loads_only_at_its_times(hub, written, shop, lake):
+    hub(written(shop, lake).replace('every = "500ms"', 'schedule = "* * * * *"'))
+    has(lake, "customer", "name", [("Ada",), ("Grace",)])
+    clock.sleep(65 - clock.time() % 60)
+    shop.run("DELETE FROM customer WHERE id = 1")
+    clock.sleep(45)
+    assert lake.rows("customer", "name") == [("Ada",), ("Grace",)]
+    has(lake, "customer", "name", [("Grace",)])

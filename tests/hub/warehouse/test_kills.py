@@ -11,7 +11,10 @@ from itertools import count, pairwise
 import polars
 import pytest
 
+import crdtsync
+from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.operations.actions import forget
+from crdtsync.hub.store.state import State
 from tests.cli.running import call, started
 from tests.hub.servers import sample
 from tests.hub.whole_databases.databases import Postgres
@@ -76,6 +79,14 @@ def commits(lake):
     return sum(key.endswith(".json") for key in lake.bucket.objects())
 
 
+def changes_of_first_track(directory):
+    """From the hub's change log: each number, with the source's transaction."""
+    with crdtsync.open(directory) as node:
+        changes = [entry.change for entry in ChangeLog(State(node)).entries("track", mentioning=["1"])]
+    changes.sort(key=lambda change: change.version)
+    return [(change.new["milliseconds"], change.transaction) for change in changes if change.key == "1"]
+
+
 def differing(database, lake):
     found = []
     for (name,) in database.run("SELECT tablename FROM pg_tables WHERE schemaname = 'public' AND tablename !~ 'crdt'"):
@@ -127,10 +138,11 @@ def test_polars_reads_the_rows_and_sums_of_the_source_after_kills(tmp_path, writ
     )
     revenue = (lines["unit_price"] * lines["quantity"]).sum()
     assert [(revenue,)] == database.run("SELECT sum(unit_price * quantity) FROM invoice_line")
-    # The history begins with the version that the first copy has found, and has each later one once.
-    first_track = versions().filter(polars.col("track_id") == 1)
-    numbers = first_track["milliseconds"].to_list()
-    assert numbers == list(range(numbers[0], sold[-1] + 1)) and len(numbers) > len(sold) / 2
+    first_track, logged = versions().filter(polars.col("track_id") == 1), changes_of_first_track(tmp_path / "data")
+    assert first_track["milliseconds"].to_list() == [number for number, _ in logged] and logged[-1][0] == sold[-1]
+    # Only the source's first copy passes over versions: it reads the row as it is, which can be ahead of the log.
+    assert all(later == number + 1 for (number, _), (later, transaction) in pairwise(logged) if transaction)
+    assert sum(not transaction for _, transaction in logged) <= 2 and len(logged) > len(sold) / 2
     assert all(one[1] == other[0] for one, other in pairwise(first_track.select("_valid_from", "_valid_to").rows()))
 
 

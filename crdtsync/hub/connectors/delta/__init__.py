@@ -8,7 +8,8 @@
 | `columns`   | the types of columns, and how values are stored under them       |
 | `rows`      | finds and replaces rows in the data files, and joins small files |
 | `table`     | the log: creation, ownership, commits and the removal of files   |
-| `storage`   | the folder or the bucket                                         |
+| `storage`   | what holds the files, and a folder that does                     |
+| `bucket`    | the same on S3                                                   |
 | `catalogue` | the tables, for `table_like` and `hub init`                      |
 """
 
@@ -62,7 +63,7 @@ class Delta(Connector):
         return self._sinks[flow.name]
 
     def validate(self) -> list[Problem]:
-        problems, users = [], dict[str, Flow]()
+        problems, users = list[Problem](), dict[str, Flow]()
         for flow in self.flows:
             problems += _mistakes(flow)
             if (first := users.setdefault(folder_name(flow.resource), flow)) is not flow:

@@ -1,21 +1,16 @@
-"""Where the tables are: a folder or a bucket.  The library reads and writes their logs, and this module their data."""
+"""Where the tables are.  The library reads and writes their logs, and a `Storage` their data files."""
 
 from __future__ import annotations
 
-import math
 import os
 import re
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
 
 import pyarrow as pa
-
-# The public wrapper of this class cannot write with recent releases of pyarrow.
-from deltalake._internal import DeltaFileSystemHandler
 from deltalake.exceptions import DeltaError
 
 from crdtsync.hub.connector import Unavailable
@@ -27,7 +22,7 @@ REASON_LENGTH_MAX = 400
 
 
 class Storage(Protocol):
-    """Paths are relative to it.  Its methods raise what `reporting` translates."""
+    """Paths are relative to it.  Its methods raise OSError."""
 
     root: str
     options: dict[str, str] | None  # for the library
@@ -36,7 +31,7 @@ class Storage(Protocol):
         """What is in a folder.  Empty if that does not exist."""
 
     def open(self, path: str) -> Any:
-        """A file of Arrow, for reading."""
+        """A binary file, for reading.  The caller closes it."""
 
     def put(self, path: str, content: Any) -> None:
         """Write a new file durably, from a buffer of Arrow."""
@@ -55,7 +50,11 @@ class Storage(Protocol):
 
 
 def storage_of(settings: DeltaSettings, folder: Path) -> Storage:
-    return Bucket(settings) if settings.is_on_s3 else Folder(folder / os.path.expanduser(settings.path))
+    if settings.is_on_s3:
+        from crdtsync.hub.connectors.delta.bucket import Bucket  # boto3 is slow to load
+
+        return Bucket(settings)
+    return Folder(folder / os.path.expanduser(settings.path))
 
 
 def folder_name(resource: str) -> str:
@@ -125,59 +124,3 @@ def _sync(*paths: Path) -> None:
             portable.sync_file(descriptor)
         finally:
             os.close(descriptor)
-
-
-class Bucket:
-    """S3's conditional writes decide between two commits, so it needs no lock service."""
-
-    def __init__(self, settings: DeltaSettings) -> None:
-        self.root = settings.path.rstrip("/")
-        seconds = f"{math.ceil(settings.timeout)}s"
-        options = {
-            "aws_endpoint_url": settings.endpoint_url,
-            "aws_region": settings.region or os.environ.get("AWS_REGION") or "us-east-1",
-            "aws_access_key_id": settings.access_key_id,
-            "aws_secret_access_key": settings.secret_access_key,
-            "aws_session_token": settings.session_token,
-            "AWS_EC2_METADATA_DISABLED": "true" if settings.access_key_id else "",
-            "allow_http": "true" if settings.endpoint_url.startswith("http://") else "",
-            "timeout": seconds,
-            "retry_timeout": seconds,
-            "max_retries": "2",  # the hub tries again too, and shows that it does
-        }
-        self.options: dict[str, str] | None = {name: value for name, value in options.items() if value}
-
-    @cached_property
-    def _files(self) -> Any:
-        return DeltaFileSystemHandler(self.root, self.options)
-
-    def names(self, folder: str) -> list[str]:
-        found = self._files.get_file_info_selector(folder, True, False)
-        return sorted(each.base_name for each in found)
-
-    def open(self, path: str) -> Any:
-        return pa.PythonFile(self._files.open_input_file(path))
-
-    def put(self, path: str, content: Any) -> None:
-        stream = self._files.open_output_stream(path)
-        stream.write(content.to_pybytes())
-        stream.close()
-
-    def remove(self, folder: str, names: Sequence[str]) -> None:
-        for name in names:
-            delete = self._files.delete_file if name.endswith(".parquet") else self._remove_any
-            delete(f"{folder}/{name}")
-
-    def _remove_any(self, path: str) -> None:
-        self._files.delete_dir(path)
-        self._files.delete_file(path)
-
-    def sync_commit(self, table: str, version: int) -> None:
-        """S3 answers only once it is stored."""
-
-    def stamp(self, table: str) -> object:
-        return None
-
-    def obstacle(self) -> str:
-        self.names("")
-        return ""

@@ -163,8 +163,7 @@ class DueChanges:
     def _add(self, batch: _Batch, step: Step) -> bool:
         """False if the step has to wait for the next batch."""
         is_full = len(batch.unsent) >= self._flow.records_at_once or batch.large_bytes > LARGE_BYTES_MAX
-        may_join = self._route.keeps_versions and not batch.is_forced and step.key not in self._apart
-        if is_full or (step.key in batch.unsent and not may_join):
+        if is_full or (step.key in batch.unsent and (batch.is_forced or not self._may_join(step))):
             return False
         if (item := self._items.item(step)) is not None:
             if step.key in batch.unsent and not _join(batch.unsent[step.key][1], item):
@@ -174,6 +173,10 @@ class DueChanges:
             values = (value for record in (step.before, step.after) if record for value in record.values())
             batch.large_bytes += sum(reference.size for reference in map(Reference.parse, values) if reference)
         return True
+
+    def _may_join(self, step: Step) -> bool:
+        """To the change of its record that the batch has."""
+        return self._route.keeps_versions and step.key not in self._apart
 
     def commit(self) -> None:
         if (batch := self._batch) is None:
