@@ -35,6 +35,7 @@ class ScreenedItems(ChangeItems):
     def __init__(self, route: Route, dependents: Dependents, *, ran_unrestricted: bool) -> None:
         super().__init__(route.mapper)
         self._dependents, self._screen = dependents, dependents.screen
+        self._keeps_versions = route.keeps_versions
         self._unnoted = Level.NOTHING if ran_unrestricted else None
         self.planned: dict[str, Level | None] = {}  # by key, the level once its item is sent.  None: it is deleted
 
@@ -77,7 +78,8 @@ class ScreenedItems(ChangeItems):
         """It has only the key, like an erasure.  But a receiver must take the record again after a new consent."""
         item = super().item(replace(step, kind="erase", before=None, after=None))
         if item is not None and not item.error:
-            item.write.erase, item.write.transition = False, Transition("delete", {}, step.system, step.transaction)
+            item.write.erase = self._keeps_versions  # a deletion would leave the earlier ones
+            item.write.transition = Transition("delete", {}, step.system, step.transaction)
         return item
 
     def _planned(self, item: Item | None, level: Level | None) -> Item | None:
@@ -97,6 +99,13 @@ class ScreenedChanges(DueChanges):
     def _has_changed(self, key: str, level: Level) -> bool:
         sent = self._screened.level_sent(key)
         return sent is not None and min(sent, Level.UNREAD) != min(level, Level.UNREAD)
+
+    def _may_join(self, step: Step) -> bool:
+        """Only while nothing is withheld, since `planned` has one level for each record."""
+        if not super()._may_join(step) or step.after is None or self._screened.planned.get(step.key) != Level.NOTHING:
+            return False
+        dependents = self._dependents
+        return not (dependents.verdict(step.key).level or dependents.screen.verdict(step.key, step.after).level)
 
     def open(self, news: Signal) -> None:
         super().open(news)
