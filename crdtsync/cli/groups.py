@@ -1,4 +1,4 @@
-"""A command group that imports each command's module on first use, so that `--help` stays fast."""
+"""Command groups: their lists of commands, and the import of each command on first use, which keeps `--help` fast."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+Sections = dict[str, dict[str, str]]  # {heading: {command name: summary}}
+
 
 def module_name(command: str) -> str:
     """Return a command's module name. A Python keyword such as `import` gets a trailing underscore."""
@@ -15,16 +17,32 @@ def module_name(command: str) -> str:
     return f"{name}_" if keyword.iskeyword(name) else name
 
 
+def write_sections(formatter: click.HelpFormatter, sections: Sections) -> None:
+    """List commands under their headings, with all summaries in one column."""
+    width = max(len(name) for commands in sections.values() for name in commands)
+    for heading, commands in sections.items():
+        with formatter.section(heading):
+            formatter.write_dl([(name.ljust(width), text) for name, text in commands.items()])
+
+
+def print_all_commands(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
+    """Handle `--help-all` of a LazyGroup."""
+    if wanted and not ctx.resilient_parsing:
+        ctx.meta["help_all"] = True
+        click.echo(ctx.get_help(), color=ctx.color)
+        ctx.exit()
+
+
 class LazyGroup(click.Group):
     """A group of lazily imported commands.
 
-    `sections` is {heading: {command name: summary}}. The command `a-b` is the attribute `command` of the module `a_b`
-    in `package`.
+    `sections` has all of them, and `--help` lists only `daily`. The command `a-b` is the attribute `command` of the
+    module `a_b` in `package`.
     """
 
-    def __init__(self, *args: Any, package: str, sections: dict[str, dict[str, str]], **kwargs: Any) -> None:
+    def __init__(self, *args: Any, package: str, sections: Sections, daily: Sections, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.package, self.sections = package, sections
+        self.package, self.sections, self.daily = package, sections, daily
         self.summaries = {name: text for section in sections.values() for name, text in section.items()}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -38,10 +56,7 @@ class LazyGroup(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        width = max(map(len, self.summaries))
-        for heading, commands in self.sections.items():
-            with formatter.section(heading):
-                formatter.write_dl([(name.ljust(width), text) for name, text in commands.items()])
+        write_sections(formatter, self.sections if ctx.meta.get("help_all") else self.daily)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
         try:

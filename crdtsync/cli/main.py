@@ -20,7 +20,7 @@ from types import FrameType
 
 import click
 
-from crdtsync.cli.groups import LazyGroup
+from crdtsync.cli.groups import LazyGroup, print_all_commands
 from crdtsync.cli.output import colours
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import CrdtsyncError
@@ -37,7 +37,7 @@ SECTIONS = {
         "tls": "Create and inspect TLS certificates.",
     },
     "Hub": {
-        "hub": "Set up, inspect and control the hub, which syncs databases, shops and caches.",
+        "hub": "Set up, watch and correct the hub, which keeps your systems in step.",
     },
     "Data": {
         "get": "Print the value of a key.",
@@ -89,6 +89,22 @@ SECTIONS = {
         "version": "Print the versions of crdtsync, its kernels and Python.",
     },
 }
+DAILY = {  # what `--help` lists, in 24 lines of 80 columns
+    "Daily commands (name a running node with --node DIR)": {
+        "hub init": "Write a hub file for your databases or your shop.",
+        "hub plan": "Show what a start would create, change and delete.",
+        "start": "Run a node, and with --hub FILE the hub.",
+        "stop": "Stop a running node.",
+        "hub status": "Show the systems, and what needs attention.",
+        "sql": "Query and join the tables of all systems.",
+        "hub why": "Explain where each value of a record came from.",
+        "hub conflicts": "List and settle what waits for your decision.",
+        "hub dlq": "List and retry the changes that failed (dead letters).",
+        "hub undo": "Revert a change, or all that a system did.",
+        "backup": "Create, verify and restore backups.",
+        "doctor": "Check the installation, and say what to fix.",
+    }
+}
 COMMANDS = {name: summary for section in SECTIONS.values() for name, summary in section.items()}
 EXIT_CODES = {
     0: "success",
@@ -115,15 +131,19 @@ def print_version(ctx: click.Context, option: click.Parameter, wanted: bool) -> 
     cls=LazyGroup,
     package="crdtsync.cli.commands",
     sections=SECTIONS,
+    daily=DAILY,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
 @click.option("--version", is_flag=True, expose_value=False, callback=print_version, help=COMMANDS["version"])
+@click.option(
+    "--help-all",
+    is_flag=True,
+    expose_value=False,
+    callback=print_all_commands,
+    help="List all commands. `crdtsync hub --help` lists the hub's.",
+)
 def crdtsync() -> None:
-    """A replicated CRDT store, and a hub that keeps databases, shops and caches in step through it.
-
-    Nodes accept writes independently and converge without a leader, broker or lock. Run one with `crdtsync start DIR`.
-    To connect other systems, begin with `crdtsync hub init`.
-    """
+    """Keeps databases, shops and caches in step. Begin with `crdtsync hub init`."""
 
 
 def _fill_closed_streams() -> None:

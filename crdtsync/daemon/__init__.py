@@ -1,6 +1,6 @@
 """The server process that `crdtsync start` runs.
 
 `process` opens the node and handles signals, `settings` merges the configuration sources, `logs` formats the log,
-`grpclog` captures gRPC's TLS errors, and `escape` makes untrusted text safe to print. `workers` runs the
-partitions of a hub in child processes.
+`terminal` keeps most of it off a terminal, `grpclog` captures gRPC's TLS errors, and `escape` makes untrusted text safe
+to print. `workers` runs the partitions of a hub in child processes.
 """

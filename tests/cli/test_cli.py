@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import pty
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,8 +15,9 @@ import pytest
 
 from crdtsync import open as open_node
 from crdtsync.cli import main as cli
+from crdtsync.cli.commands import hub as hub_commands
 from crdtsync.errors import JoinError, StoreDamaged
-from tests.cli.running import environment
+from tests.cli.running import call, environment
 from tests.lengths import first_few
 
 
@@ -37,11 +39,28 @@ def test_version_goes_to_standard_output() -> None:
         assert done.stderr == ""
 
 
-def test_help_names_every_command() -> None:
-    done = crdtsync("--help")
-    assert done.returncode == 0
+def test_help_fits_on_one_screen_and_lists_commands_that_exist(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    lines = call("--help").out.splitlines()
+    assert len(lines) <= 24 and max(map(len, lines)) <= 80
+    assert any("--help-all" in line for line in lines)
+    listed = [match[1] for line in lines if (match := re.match(r"  ([a-z]+(?: [a-z]+)?)  ", line))]
+    assert len(listed) == 12
+    for name in listed:
+        assert call(*name.split(), "--help").out.startswith(f"Usage: crdtsync {name} ")
+
+
+def test_help_of_the_hub_gives_each_command_one_whole_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    listed = re.findall(r"^  ([a-z]+)  .*\w\)?\.$", call("hub", "--help").out, re.MULTILINE)
+    assert sorted(listed) == sorted(hub_commands.command.commands)
+
+
+def test_help_all_names_every_command() -> None:
+    done = call("--help-all")
+    assert done.code == 0
     for name, summary in cli.COMMANDS.items():
-        assert name in done.stdout and summary.split()[0] in done.stdout
+        assert re.search(rf"^  {name} +{summary.split()[0]}", done.out, re.MULTILINE)
 
 
 @pytest.mark.parametrize("name", sorted(cli.COMMANDS))

@@ -5,23 +5,26 @@ from __future__ import annotations
 import gc
 import logging
 import shlex
-from collections.abc import Callable
-from contextlib import nullcontext
-from functools import partial
+import sys
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
+from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.output import say
 from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
-    from crdtsync.daemon.grpclog import GrpcLog
     from crdtsync.daemon.process import Addresses
+    from crdtsync.daemon.settings.service import ServiceSettings
+    from crdtsync.daemon.terminal import TerminalLog
     from crdtsync.hub import HubConfig
     from crdtsync.node.node import Node
+
+log = logging.getLogger("crdtsync.process")
 
 # Until the hub runs and sets its own. With the default, collections take a tenth of the time that its modules load in.
 LOADING_GC_THRESHOLD = 1_000_000
@@ -35,7 +38,7 @@ LOADING_GC_THRESHOLD = 1_000_000
     "hub_file",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Also run the hub that this file configures. `crdtsync hub init` writes a starter file.",
+    help="Also run the hub that this file configures. `crdtsync hub init` writes one.",
 )
 def command(directory: str | None, config: Path | None, hub_file: Path | None, **flags: Any) -> int:
     """Run a node that stores its data in DIR.
@@ -50,6 +53,9 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
 
     With --hub FILE --workers N, it and N-1 child processes divide the hub's partitions among them.
 
+    On a terminal it shows a summary, the first copy's progress, warnings and errors, and writes the whole log to
+    DIR/crdtsync.log. Without a terminal, or with --log-level or --log-format json, the log is standard error.
+
     Every setting can be given as a flag, as an environment variable or in a TOML file, in that order of precedence.
 
     SIGTERM or ^C stops the node gracefully: it pushes pending writes to its peers and flushes everything to disk. A
@@ -63,7 +69,8 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     from crdtsync.daemon.grpclog import GrpcLog
     from crdtsync.daemon.logs import configure
     from crdtsync.daemon.process import run
-    from crdtsync.daemon.settings.sources import effective
+    from crdtsync.daemon.settings.sources import DEFAULT, effective
+    from crdtsync.daemon.terminal import TerminalLog
 
     if directory is not None:
         flags["directory"] = directory
@@ -72,46 +79,69 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     if not service.directory:
         raise click.UsageError("Missing argument 'DIR': the node's data directory.")
     hub_config = None if hub_file is None else load_hub(hub_file, bool(service.http))
-    announce = print_ready if service.log_format == "text" else log_ready
-    with GrpcLog() if settings.config.tls_cert else nullcontext() as handshakes:
-        log_as = partial(configure, service.log_format, service.log_level)
+    # With a log level, or under a service manager or in a container, standard error is the log.
+    is_brief = service.log_format == "text" and settings.origins["log_level"] == DEFAULT and sys.stderr.isatty()
+    with ExitStack() as stack:
+        handshakes = stack.enter_context(GrpcLog()) if settings.config.tls_cert else None
+        terminal = stack.enter_context(TerminalLog(sys.stderr)) if is_brief else None
+
+        def log_as(name: str) -> None:
+            if terminal is None:
+                configure(service.log_format, service.log_level, name)
+
+        def on_ready(node: Node, addresses: Addresses) -> None:
+            if handshakes is not None and node.tls is not None:
+                handshakes.count_into(node.tls.counters)
+            announce(service, hub_config, terminal, node, addresses)
+
         log_as(settings.config.name)
-        return run(settings, Path(service.directory), partial(on_ready, handshakes, announce), log_as, hub_config)
+        return run(settings, Path(service.directory), on_ready, log_as, hub_config)
 
 
 def load_hub(path: Path, serves_http: bool) -> HubConfig:
     """Load a hub file. Raises ConfigError with the first of its errors."""
-    from crdtsync import hub
     from crdtsync.hub.config.checks import without_listener
 
-    try:
-        config = hub.load(path)
-    except ConfigError as error:
-        first, *others = error.message.split("\n")
-        hint = f"`crdtsync hub check {shlex.quote(str(path))}` lists {len(others)} more." if others else error.hint
-        raise ConfigError(first, hint=hint, changed="") from None
+    config = load_hub_file(path)
     for where, message in () if serves_http else without_listener(config):
         raise ConfigError(f"{where}: {message}", changed="")
     return config
 
 
-def on_ready(
-    handshakes: GrpcLog | None, announce: Callable[[Node, Addresses], None], node: Node, addresses: Addresses
+def announce(
+    service: ServiceSettings, hub: HubConfig | None, terminal: TerminalLog | None, node: Node, addresses: Addresses
 ) -> None:
-    """Announce that the node is ready, and add the TLS handshake counters to its status."""
-    if handshakes is not None and node.tls is not None:
-        handshakes.count_into(node.tls.counters)
-    announce(node, addresses)
+    """Say that the node is ready, in a line that scripts wait for, and then what it does."""
+    ready = ready_message(node, addresses)
+    if service.log_format == "text":
+        say(f"crdtsync: {ready}. Try: crdtsync status --node {shlex.quote(addresses.hint)}")
+    else:
+        log.info("%s", ready)  # standard error must stay valid JSON
+    lines = [] if hub is None else [hub_summary(hub)]
+    if addresses.http:
+        lines.append(f"The console is at {addresses.http}")
+    if terminal is None:
+        for line in lines:
+            log.info("%s", line)
+        return
+    if not addresses.http:
+        lines.append("For the console, start with --http 127.0.0.1:7420")
+    file = terminal.open_file(Path(service.directory))
+    log.info("%s", ready)
+    for line in (*lines, "^C stops it." + (f" The log is in {file}" if file else "")):
+        say(f"  {line}")
 
 
-def print_ready(node: Node, addresses: Addresses) -> None:
-    """Print the node's addresses on standard error."""
-    say(f"crdtsync: {ready_message(node, addresses)}. Try: crdtsync status --node {shlex.quote(addresses.hint)}")
-
-
-def log_ready(node: Node, addresses: Addresses) -> None:
-    """Log the node's addresses, so that standard error stays valid JSON with `log_format` json."""
-    logging.getLogger("crdtsync.process").info("%s", ready_message(node, addresses))
+def hub_summary(hub: HubConfig) -> str:
+    """Return a sentence that names the systems, by the direction of their flows."""
+    groups: dict[str, list[str]] = {}
+    for system in hub.systems:
+        flows = hub.flows_of(system)
+        ways = {"reads": any(flow.inbound for flow in flows), "writes": any(flow.outbound for flow in flows)}
+        if verbs := " and ".join(verb for verb, is_used in ways.items() if is_used):
+            groups.setdefault(verbs, []).append(system)
+    work = "; it ".join(f"{verbs} {', '.join(systems)}" for verbs, systems in groups.items())
+    return f"The hub {work or 'has no flows'}."
 
 
 def ready_message(node: Node, addresses: Addresses) -> str:

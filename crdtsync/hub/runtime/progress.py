@@ -66,14 +66,14 @@ class Stage:
             return None
         if rows.is_finished:
             self._has_ended = True
-            log.info("First copy: all %s rows %s %s %s", f"{rows.done:,}", verb, preposition, self._system)
+            _announce(f"all {rows.done:,} rows {verb} {preposition} {self._system}")
             return None
         left = self._seconds_left(rows, now) if rate else None
         if rate and now - self._logged >= min(max((now - self._began) / 5, LOG_SECONDS_MIN), LOG_SECONDS_MAX):
             self._logged = now
             amount = f"{rows.done:,}" + ("" if rows.total is None else f" of about {rows.total:,}")
             pace = f"{rate:,.0f} a second" + ("" if left is None else f", {timedelta(seconds=left)} left")
-            log.info("First copy: %s rows %s %s %s, %s", amount, verb, preposition, self._system, pace)
+            _announce(f"{amount} rows {verb} {preposition} {self._system}, {pace}")
         figures = {"done": rows.done, "total": rows.total, "per_second": round(rate, 1), "seconds_left": left}
         return {"direction": self._direction, **figures}
 
@@ -94,6 +94,10 @@ class Stage:
             samples.popleft()
         then, before = samples[0]
         return max(done - before, 0) / (now - then) if now > then else 0.0
+
+
+def _announce(progress: str) -> None:
+    log.info("First copy: %s", progress, extra={"notice": True})  # `crdtsync start` shows a notice on a terminal
 
 
 def copy_meters(context: WorkerContext, routes: Mapping[str, Route], system: str) -> list[Worker]:

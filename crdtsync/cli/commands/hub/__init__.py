@@ -7,14 +7,45 @@ from typing import Any
 import click
 
 from crdtsync.cli.commands.hub import conflicts, dlq, flows, history, plan, records, setup, verify, views
+from crdtsync.cli.groups import write_sections
 from crdtsync.errors import ExtraMissing
+
+SECTIONS = {
+    "Set up, before `crdtsync start DIR --hub FILE`": {
+        "init": "Write a hub file for your databases or your shop.",
+        "check": "Test a hub file, and each system's connection and permissions.",
+        "plan": "Show what a start would create, change and delete.",
+    },
+    "Watch, with --node DIR": {
+        "status": "Show the systems, and what needs attention.",
+        "why": "Explain where each value of a record came from.",
+        "history": "List a record's changes, with their old and new values.",
+        "events": "List the changes that the systems have reported.",
+        "report": "Sum up a day, and compare it with the days before.",
+        "view": "Export events, states, conflicts, dead letters or metrics.",
+    },
+    "Correct": {
+        "conflicts": "List and settle what waits for your decision.",
+        "dlq": "List and retry the changes that failed (dead letters).",
+        "undo": "Revert a change, or all that a system did.",
+        "pause": "Stop reading and writing a system, or one of its flows.",
+        "resume": "Go on after a pause.",
+        "verify": "Look for differences now, and repair them.",
+        "reconcile": "List the differences between systems.",
+        "backfill": "Read or deliver all records of a flow again.",
+        "forget": "Erase a person's data everywhere.",
+    },
+}
 
 
 class HubGroup(click.Group):
     """Lists its commands in the order of their use, and names the extra that a missing package belongs to."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self.commands)
+        return [name for section in SECTIONS.values() for name in section]
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        write_sections(formatter, SECTIONS)  # its only option is --help
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -33,8 +64,9 @@ COMMANDS = (
 
 @click.group("hub", cls=HubGroup, commands=COMMANDS)
 def command() -> None:
-    """Set up, inspect and control the hub, which syncs databases, shops and caches.
+    """Set up, watch and correct the hub, which keeps your systems in step.
 
+    \f
     `crdtsync start DIR --hub FILE` runs a hub. Only init, check, plan and reconcile need the file; the other commands
     work through any node of the cluster.
     """

@@ -26,6 +26,7 @@ from crdtsync.cli.commands.hub.common import (
 )
 from crdtsync.cli.commands.hub.effects import effect_lines
 from crdtsync.cli.commands.hub.views import COLUMNS
+from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, json_option, output_option
 from crdtsync.cli.output import Printer, as_json, say, table
 from crdtsync.daemon.escape import safe
@@ -150,7 +151,6 @@ def resolve(
     The value then goes to every system. A conflict about a whole flow, such as one about many deletions, takes only a
     side; `show` says what each does. The exit code is 3 if the hub has not applied the decision in time.
     """
-    from crdtsync.hub import load
     from crdtsync.hub.kit import jsontext
     from crdtsync.hub.operations import actions
     from crdtsync.hub.store.pii import Cipher
@@ -164,7 +164,7 @@ def resolve(
             choice = {"value": jsontext.loads(value) if as_json else actions.value_from_text(store, id, value)}
         except ValueError as error:
             raise click.UsageError(f"--value is not JSON: {error}.") from None
-    cipher = Cipher.of(load(file)) if file else None
+    cipher = Cipher.of(load_hub_file(file)) if file else None
     row = actions.resolve(store, id, by=by or user(), reason=reason, cipher=cipher, wait=wait, always=always, **choice)
     Printer(output).one(row, [_outcome(row)])
     return 3 if row["status"] == "open" else 0

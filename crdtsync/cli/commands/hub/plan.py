@@ -15,6 +15,7 @@ import click
 
 from crdtsync.cli.commands.hub.common import Row, plural, progress_bar
 from crdtsync.cli.commands.hub.effects import effect_lines
+from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import ADMIN_SOCKET, FilePath, Remote, connection_options, output_option
 from crdtsync.daemon.escape import safe
 from crdtsync.errors import StoreInUse, Unreachable
@@ -37,10 +38,9 @@ def plan(remote: Remote, file: Path, first_start: bool) -> int:
 
     The exit code is 1 if a system could not be read, and otherwise 3 if something would wait for a person.
     """
-    from crdtsync.hub import load
     from crdtsync.hub.operations.plan import plan as plan_of
 
-    config = load(file)
+    config = load_hub_file(file)
     with ExitStack() as stack:
         log = logging.getLogger("crdtsync")
         stack.callback(log.setLevel, log.level)
