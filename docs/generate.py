@@ -34,8 +34,9 @@ REPEATS_MIN = 6  # an option that this many commands have is described once
 CLI_INTRO = f"""\
 # Command line
 
-`crdtsync COMMAND --help` prints the same text. [Settings](settings.md) and [exit codes](errors.md#exit-codes) have
-their own pages.
+`crdtsync --help` lists the daily commands, and `crdtsync --help-all` all of them.
+`crdtsync COMMAND --help` prints the text of this page. [Settings](settings.md) and [exit codes](errors.md#exit-codes)
+have their own pages.
 
 **Choosing a node.** `--node`, or `CRDTSYNC_NODE`, is a running node's data directory on this machine, `host:port` or
 `unix:PATH`.

@@ -167,7 +167,7 @@ class Worker(Task):
 
     def succeeded(self) -> None:
         if self.failures:
-            log.info("%s works again", self.name)
+            log.info("%s works again", self.name, extra={"notice": True})
         self.state, self.error, self.failures, self.succeeded_at = "running", "", 0, self.clock.time()
 
     def show(self, state: str) -> None:

@@ -24,6 +24,7 @@ from crdtsync.cli.commands.hub.common import (
     with_whole_hub,
     yes_option,
 )
+from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, Integer, Remote, connection_options, output_option
 from crdtsync.cli.output import Printer, as_json, say
 from crdtsync.daemon.escape import safe
@@ -118,13 +119,12 @@ def reconcile(
     is compared with its query. It reports missing, extra and differing records. The exit code is 1 if the comparison
     is incomplete, or if there are differences that --fix has not queued a repair for.
     """
-    from crdtsync.hub import load
     from crdtsync.hub.operations.description import find
     from crdtsync.hub.operations.reconcile import Reconciler
 
     if len(names) > 2:
         raise click.UsageError("Name one system to compare it with the store, or two to compare them with each other.")
-    config = load(file)
+    config = load_hub_file(file)
     with remote.client() as client, progress_bar() as show:
         store = chosen_partition(find(client, config.hub.bucket), partition)
         reconciler = Reconciler(store, config, entity=entity or "", limit=limit, progress=show)

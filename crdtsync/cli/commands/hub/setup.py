@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from crdtsync.cli.commands.hub.common import plural
+from crdtsync.cli.hub_file import load_hub_file
 from crdtsync.cli.options import FilePath, output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
@@ -119,10 +120,9 @@ def check(file: Path, offline: bool, spell_out: bool, output: str) -> int:
 
 
 def _print_shorthands(file: Path) -> int:
-    from crdtsync.hub import load
     from crdtsync.hub.operations.setup.shops import spelled_out
 
-    if not (text := spelled_out(load(file))):
+    if not (text := spelled_out(load_hub_file(file))):
         raise click.UsageError(f"{file} has no [shop] section, so there is nothing to print.")
     click.echo(text)
     return 0
