@@ -9,9 +9,8 @@ def problems(config: HubConfig) -> Findings:
     owners: dict[str, str] = {}
     for name, system in config.systems.items():
         oauth = system.settings.oauth if system.type == "http" else None
-        if oauth and oauth.refresh_token and oauth.rotates:
-            if (owner := owners.setdefault(oauth.refresh_token, name)) != name:
-                message = (
-                    f"{owner} has the same refresh token, which may be good for one use. Log in once for each system."
-                )
-                yield ("systems", name, "oauth", "refresh_token"), message
+        if not (oauth and oauth.refresh_token and oauth.rotates):
+            continue
+        if (owner := owners.setdefault(oauth.refresh_token, name)) != name:
+            message = f"{owner} has the same refresh token, which may be good for one use. Log in once for each system."
+            yield ("systems", name, "oauth", "refresh_token"), message

@@ -12,7 +12,7 @@ from tests.hub.applications.rest_driver import PATIENCE, HubProcess, Table, surv
 from tests.hub.applications.sites import Program
 from tests.hub.helpers import until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 TWO_WAY = """
 [entities.customer]

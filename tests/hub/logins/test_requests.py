@@ -277,8 +277,8 @@ def test_mistakes_in_the_file(settings, message):
 def test_two_systems_may_not_share_a_refresh_token_that_rotates():
     text = "".join(f'[systems.{name}]\ntype = "http"\nurl = "{URL}"\n{REFRESHING}\n' for name in ("crm", "billing"))
     with pytest.raises(ConfigError, match="crm has the same refresh token"):
-        crdtsync.hub.parse(text, environment={"REFRESH": "the same"})
-    crdtsync.hub.parse(text.replace("refresh_token", "rotates = false, refresh_token"), environment={"REFRESH": "same"})
+        crdtsync.hub.parse(text, environment={"REFRESH": "r123"})
+    crdtsync.hub.parse(text.replace("refresh_token", "rotates = false, refresh_token"), environment={"REFRESH": "r123"})
 
 
 def test_a_key_that_is_sent_as_the_user_is_left_out_of_errors(api, provider):
