@@ -33,6 +33,7 @@ class Undated(float, Enum):
 
 NEVER, BLANK, INITIAL = Undated.NEVER, Undated.BLANK, Undated.INITIAL
 COPIED: Final = INITIAL + TICK  # the time of an edit that is known only from the echo of a write that the hub forgot
+REMOVED: Final = BLANK  # the time of the hub's deletion of a row whose record is only withheld from the system
 
 ACCUMULATING: Final = ("sum", "union")  # policies for which every change counts, not only the last
 
@@ -111,7 +112,8 @@ def after_deletion(edits: dict[str, Edit], deleted_at: Time | None, policies: Ma
     `deleted_at` is set if the hub carried out a deletion of that time.  A record that the system created later than
     that was deleted by mistake, and is restored from its edits.
     """
-    if policies.get(EXISTS) == NO_DELETES:  # the record lives on elsewhere, and must not go back to older values
+    if policies.get(EXISTS) == NO_DELETES or deleted_at == REMOVED:
+        # The record lives on elsewhere, and must not go back to older values.
         return {name: edit for name, edit in edits.items() if policies.get(name) not in ACCUMULATING}
     existence = edits.get(EXISTS)
     if existence is None:

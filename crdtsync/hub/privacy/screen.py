@@ -14,11 +14,11 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.kit import expressions
 from crdtsync.hub.kit.json_null import parsed
 from crdtsync.hub.kit.spelling import joined_key, key_text, split_key
-from crdtsync.hub.links.edit import EXISTS
+from crdtsync.hub.links.edit import EXISTS, REMOVED
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.mapping.mapper import NULL_PART
 from crdtsync.hub.privacy.lineage import Lineage, Reference, Topic
-from crdtsync.hub.records.merged import Merged, Published
+from crdtsync.hub.records.merged import Merged, Published, Winner
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import Restriction
 from crdtsync.hub.store.state import KEY_BYTES_MAX, State
@@ -147,7 +147,9 @@ class Screen:
         if not verdict.level:
             return record
         seen = replace(record, values=self.blanked(key, record.values))
-        return replace(Withheld(*astuple(seen)), exists=False) if verdict.hides else seen
+        if not verdict.hides:
+            return seen
+        return replace(Withheld(*astuple(seen)), exists=False, winners={EXISTS: Winner("", REMOVED)})
 
     def view_in(self, route: Route, key: str, merged: Merged, link: Link, verdict: Verdict | None = None) -> Merged:
         """For a two-way flow.  Without an exact log, a row that somebody else has deleted there stays deleted."""

@@ -64,3 +64,26 @@ def test_a_rule_that_cannot_work_is_refused_with_its_line(message):
     with pytest.raises(ConfigError, match=r"hub\.toml:\d+: ") as raised:
         parse(**MISTAKES[message])
     assert message in str(raised.value)
+
+
+def test_a_shops_orders_follow_their_customer_and_its_accounts_are_not_deleted():
+    text = f"""
+        [systems.web]
+        type = "woocommerce"
+        url = "https://shop.example"
+        key = "ck_test"
+        key_secret = "cs_test"
+        [systems.db]
+        type = "sqlite"
+        path = "shop.db"
+        [shop]
+        system = "web"
+        database = "db"
+        [entities.customer]
+        consent = "agreed"
+        {system("crm")}{flow("crm", "out", PURPOSE, "customer")}{flow("crm", "out", "", "order_line")}
+    """
+    restricted = [each.name for each in crdtsync.hub.parse(text).flows if each.restriction]
+    assert restricted == ["crm.customer", "crm.order_line"]
+    with pytest.raises(ConfigError, match="Deleting a customer in web"):
+        crdtsync.hub.parse(text + flow("web", "out", f'resource = "customers"\n{PURPOSE}', "customer"))

@@ -99,6 +99,22 @@ def test_a_row_that_is_deleted_in_a_system_without_a_log_stays_deleted_only_ther
     assert crm.get("ada-1", None, "order") is None and erp.get("ada-1", "total", "order") == 2
 
 
+@pytest.mark.parametrize("kind", ["Log", "Shop"])
+def test_taking_a_rule_back_loses_no_edit_of_the_system_that_it_had_emptied(hub, systems, kind):
+    erp, crm, options = systems["erp"], systems["crm"], {"kind": kind, "ways": ("both", "both"), "region": "eu"}
+    running = ready(hub(hub_file(PURPOSE, **options)))
+    enrol(erp, "ada")
+    holds(crm, "ada")
+    clock.sleep(0.1)
+    crm.put("ada", "person", email="new@example.com", agreed=False)
+    holds(crm)
+    running.stop()
+    hub(hub_file("", **options))
+    holds(crm, "ada")
+    clock.sleep(1)
+    assert erp.get("ada", "email", "person") == crm.get("ada", "email", "person") == "new@example.com"
+
+
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4))])
 @pytest.mark.parametrize(
     ("keys", "kind", "ways"),

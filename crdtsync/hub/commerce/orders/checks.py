@@ -38,6 +38,10 @@ def _flow(config: HubConfig, flow: Flow) -> Mistakes:
 def _numbered(config: HubConfig, flow: Flow) -> Mistakes:
     """Of a shop's orders, their parts, or its customers."""
     entity, is_customer = config.entities[flow.entity], shops.is_about_customers(flow)
+    has_orders = any(each.inbound and each.resource == "orders" for each in config.flows_of(flow.system))
+    if is_customer and has_orders and flow.restriction is not None and flow.restriction.purposes:
+        reason = f"Deleting a customer in {flow.system} can change the orders that the hub reads there."
+        yield "purpose", f"{reason} Remove `purpose` from this flow."
     rivals = {each.system for each in config.flows_about(flow.entity) if each.each}
     if flow.each and entity.ids != "local" and (is_customer or len(rivals) > 1):
         yield "entity", f'Shops number their records themselves. Add ids = "local" to [entities.{entity.name}].'
