@@ -14,7 +14,8 @@ from crdtsync.hub.derived.sources import RECORDS_AT_ONCE, Records, Source
 from crdtsync.hub.gate.policy import CHANGED_QUERY
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.privacy.derived import source_for
-from crdtsync.query.views.view import Step, View
+from crdtsync.query.views.computation import Step
+from crdtsync.query.views.view import View
 
 log = logging.getLogger("crdtsync.hub")
 

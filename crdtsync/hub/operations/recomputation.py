@@ -19,7 +19,8 @@ from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.store.state import State
-from crdtsync.query.views.view import Step, View
+from crdtsync.query.views.computation import Step
+from crdtsync.query.views.view import View
 
 Differences = dict[str, list[Difference]]  # by key
 

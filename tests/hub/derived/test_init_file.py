@@ -8,6 +8,8 @@ import pytest
 
 from crdtsync.hub import parse
 from crdtsync.hub.operations.check import check
+from crdtsync.hub.operations.reconcile import Reconciler
+from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.operations.why import why
 from tests.hub.clock import clock
 from tests.hub.derived import chinook
@@ -148,3 +150,18 @@ def test_from_postgres_to_a_table_of_its_own_database(hub, tmp_path, postgres_ds
     has(erp, "SELECT * FROM shops", [(1, 11, 10.5)])
     until(lambda: status_of(running)["healthy"])
     running.stop()
+
+
+@pytest.mark.long
+def test_a_total_reads_the_key_of_an_entity_with_partitions_and_passes_its_verification(hub, erp):
+    text = f'[systems.erp]\ntype = "sqlite"\npath = "{erp.path}"\n[entities.sale]\npartitions = 2\n'
+    text += flow("erp", "in", 'resource = "Sales Order"', "sale")
+    running = hub(text + entity("total", '"k"', "select 1 as k, sum(id) as ids, max(id) as latest from sale"))
+    until(lambda: running.node.get("total:1") == {"k": 1, "ids": 30, "latest": 11}, 120)
+    erp.run('DELETE FROM "Sales Order" WHERE id = 11')
+    until(lambda: running.node.get("total:1") == {"k": 1, "ids": 19, "latest": 10}, 120)
+    store = running.pipeline.state
+    assert [(row["done"], row["repaired"]) for row in verify(store, "total", wait=120)] == [(True, 0)]
+    assert [(row["read"], row["different"]) for row in Reconciler(store, running.config).with_store("total")] == [
+        (1, 0)
+    ]
