@@ -24,7 +24,7 @@ from xxhash import xxh3_64_intdigest
 from crdtsync.hub.connectors.delta.columns import CURRENT, DELETED, KEY
 from crdtsync.hub.connectors.delta.table import DataFile, Table
 
-FILE_BYTES = 32 << 20  # of a file's rows in memory
+FILE_BYTES = 16 << 20  # of a file's rows in memory
 SMALL_SHARE = 0.25  # of that.  The name of a smaller file says so, since its size on disk does not
 SMALL, LARGE = "small-", "part-"
 SMALL_FILES_MAX = 8
