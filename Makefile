@@ -180,7 +180,7 @@ test-long:
 
 test-long-store: $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries
 	$(LONG_TESTS) -n 3 --dist worksteal $(OUTSIDE_THE_HUB) --ignore $(SIMULATOR)
-	ALL_CASES=1 CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(ALONE)
+	ALL_CASES=1 CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q -m 'long or not long' $(ALONE)
 
 test-long-hub: $(VENV)/.kernels $(VENV)/.groceries
 	$(LONG_TESTS) -n 3 --dist loadfile $(HUB) --ignore tests/hub/careless
