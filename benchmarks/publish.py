@@ -12,7 +12,6 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from crdtsync.devtools.bench import table
 from crdtsync.devtools.bench.overview import overview
 from crdtsync.devtools.bench.report import BEGIN, END, block, latest
 from crdtsync.devtools.bench.results import Run, load, save
@@ -22,29 +21,38 @@ from crdtsync.errors import ConfigError
 
 ROOT = Path(__file__).parent.parent
 RESULTS, PAGE, PLOT, README = "benchmarks/results", "docs/benchmarks.md", "docs/images/targets.svg", "README.md"
-HEADLINES = {  # the workload of a ratio in the README: what it measures, and its peer
-    "hot-counters": ("increments of one hot counter", "Loro, in memory"),
-    "record-ycsb-a": ("reads and updates of records (YCSB A)", "SQLite in WAL mode"),
-    "record-load": ("records in a bulk load of a million", "SQLite in WAL mode"),
-    "durable-many": ("synced increments from 50 threads, 16 a batch", "Redis with `appendfsync always`"),
-    "hub-changes": ("PostgreSQL changes through the hub to Redis", "Debezium, only reading them"),
-    "hub-shop-copy": ("rows in the first copy of a shop's database, one way", "`pg_dump` into `psql`"),
-    "hub-shop-changes": ("changes of that database, one way", "PostgreSQL's logical replication"),
+HEADLINES = {  # the rows of the README's table. By a target's system and peer: the work, and what the peer is called
+    ("hub-shop-one-way", "pg-dump"): ("first copy, one way", "`pg_dump` into `psql`"),
+    ("hub-shop-two-way", "pg-dump"): ("first copy, two-way", "`pg_dump` into `psql`"),
+    ("hub-shop-from-mariadb", "pgloader"): ("first copy from MariaDB", "pgloader"),
+    ("hub-shop-one-way", "postgres-subscription"): ("changes, one way", "PostgreSQL's logical replication"),
+    ("hub-shop-two-way", "bucardo"): ("changes, two-way", "Bucardo"),
+    ("hub-postgres-redis", "debezium"): ("changes into Redis", "Debezium, which only reads them,"),
 }
+AS_FAST = 1.25  # a smaller factor is within the spread of the samples
 
 
 def headlines(runs: Sequence[Run]) -> str:
     """Render the README's figures between their markers."""
-    rows = [row for row in complete(runs) if row.judged]
-    ratios = {row.workload: row for row in reversed(rows) if row.target.relative}  # the first of each workload
-    lines = ["| workload | crdtsync, per second | compared with | ratio |", "|---|---|---|---|"]
-    for name, (what, peer) in HEADLINES.items():
-        if row := ratios.get(name):
-            rate, ratio = table.quantity(row.figure, ""), table.quantity(row.ratio, "")
-            lines.append(f"| {what} | {rate} | {peer} | **{ratio}** |")
-    missed = sum(row.met == "no" for row in rows)
-    outcome = f"**{missed} of the {len(rows)} judged goals are not met.**"
-    return "\n\n".join([BEGIN, "\n".join(lines), outcome if missed else f"All {len(rows)} judged goals are met.", END])
+    rates = [row for row in complete(runs) if row.judged and row.target.figure == "rate"]
+    by_systems = {(row.target.system, row.target.peer): row for row in rates}
+    lines = ["| work | rows a second | compared with a peer |", "|---|---|---|"]
+    for systems, (work, peer) in HEADLINES.items():
+        if (row := by_systems.get(systems)) and row.figure and row.ratio:
+            lines.append(f"| {work} | {_rounded(row.figure)} | {peer} is {comparison(row.ratio)} |")
+    return "\n\n".join([BEGIN, "\n".join(lines), END])
+
+
+def comparison(ratio: float) -> str:
+    """Say how fast a peer is. `ratio` is crdtsync's rate over the peer's."""
+    if ratio * AS_FAST <= 1:
+        return f"**{_rounded(1 / ratio)} times as fast**"
+    return "about as fast" if ratio < AS_FAST else f"slower: crdtsync is {_rounded(ratio)} times as fast"
+
+
+def _rounded(value: float) -> str:
+    """To two digits, since the next one differs between runs."""
+    return f"{float(f'{value:.2g}'):,.10g}"
 
 
 def generated(root: Path) -> dict[str, str]:

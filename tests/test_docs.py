@@ -1,4 +1,4 @@
-"""Documents are tested: the README's example runs and prints what it says; settings and errors are all documented."""
+"""Documents are tested: examples print what they say, links lead somewhere, and generated pages are current."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def fenced(text: str, language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
 
-def test_readme_example_prints_what_it_says(tmp_path: Path) -> None:
-    readme = (ROOT / "README.md").read_text()
-    (code,) = fenced(readme, "python")
-    (output,) = fenced(readme, "output")
+def test_the_stores_example_prints_what_it_says(tmp_path: Path) -> None:
+    page = (ROOT / "docs/guide/store.md").read_text()
+    (code,) = fenced(page, "python")
+    (output,) = fenced(page, "output")
     assert len(code.strip().splitlines()) <= 20
     done = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
@@ -63,6 +63,14 @@ def test_the_site_lists_every_page() -> None:
 def test_benchmark_figures_are_those_of_the_published_results() -> None:
     for name, text in publish.generated(ROOT).items():
         assert (ROOT / name).read_text() == text, f"{name} is out of date: run `python -m benchmarks.publish`"
+
+
+def test_the_readme_says_which_side_is_faster() -> None:
+    said = [publish.comparison(ratio) for ratio in (0.0951, 0.352, 1.1, 2.26)]
+    assert said[:3] == ["**11 times as fast**", "**2.8 times as fast**", "about as fast"]
+    assert said[3] == "slower: crdtsync is 2.3 times as fast"
+    table = (ROOT / "README.md").read_text().partition(publish.BEGIN)[2]
+    assert all(f"| {work} |" in table for work, _ in publish.HEADLINES.values())
 
 
 def test_exactly_the_missed_targets_have_a_bottleneck() -> None:

@@ -103,7 +103,7 @@ CONNECTOR_PAGES = sorted(page for page in ROOT.glob("docs/reference/connectors/*
 
 @pytest.mark.parametrize(
     "page",
-    [ROOT / "README.md", ROOT / "docs/guide/hub.md", *CONNECTOR_PAGES],
+    [ROOT / "docs/guide/hub.md", *CONNECTOR_PAGES],
     ids=lambda p: p.name,
 )
 def test_the_first_example_of_a_page_is_a_valid_hub_file(page, tmp_path):

@@ -85,9 +85,9 @@ def test_a_node_warns_of_a_peer_that_stays_away(
         until(lambda: f"Cannot connect to {address}" in caplog.text, 20)
 
 
-def test_the_readme_example_is_silent_when_run_again(tmp_path: Path) -> None:
-    readme = (Path(__file__).parents[2] / "README.md").read_text()
-    code = re.findall(r"^```python\n(.*?)^```$", readme, re.MULTILINE | re.DOTALL)[0]
+def test_the_stores_example_is_silent_when_run_again(tmp_path: Path) -> None:
+    page = (Path(__file__).parents[2] / "docs/guide/store.md").read_text()
+    code = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)[0]
     for _ in range(2):
         done = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=60)
         assert (done.returncode, done.stderr) == (0, "")

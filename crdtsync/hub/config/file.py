@@ -161,6 +161,10 @@ class _Reader:
                 for keys, message in shorthand.mistakes(section, config):
                     raise self.fail((name, *keys), message)
                 added, line = shorthand.document(section, config), config.lines.get((name,), 0)
+                for entity in shorthands.clashes(document, added):
+                    message = f"[{name}] and the table {document['entities'][entity]['resource']} both have the entity"
+                    advice = f'Add entities.{entity} = "{name}_{entity}" to [{name}].'
+                    raise self.fail((name,), f"{message} {entity}. {advice}")
                 config.spelled_out[name] = shorthands.insert(document, added, config.lines, line)
 
     def extend_amended_maps(self) -> None:

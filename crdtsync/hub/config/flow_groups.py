@@ -58,6 +58,9 @@ def _members(config: HubConfig, table: Any, tables: list[Any]) -> list[Any]:
         names = [
             name for name, each in config.entities.items() if name not in taken and (takes_derived or not each.sql)
         ]
+        if _is_database(config, table) or table.get("table_like"):  # a section such as [shop] places its own tables
+            placed = {name for section in config.spelled_out.values() for name in section["entities"]}
+            names = [name for name in names if name not in placed or config.entities[name].resource]
     return [{**table, "entity": name} for name in names]
 
 
@@ -76,7 +79,11 @@ def _with_defaults(config: HubConfig, table: Any, index: int) -> Any:
             table[key] = value
             if line := config.lines.get(("entities", name, key)):
                 config.lines["flows", index, key] = line
-    system = config.systems.get(str(table.get("system")))
-    if config.entities[name].sql and system is not None and system.type in DATABASES:
+    if config.entities[name].sql and _is_database(config, table):
         table.setdefault("resource", name)
     return table
+
+
+def _is_database(config: HubConfig, table: dict[str, Any]) -> bool:
+    system = config.systems.get(str(table.get("system")))
+    return system is not None and system.type in DATABASES

@@ -6,11 +6,25 @@ or a flow with the same `system`, `entity` and `resource`: its keys count, and t
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from crdtsync.hub.config.additions import Document
-from crdtsync.hub.config.flow_groups import for_each_system
+from crdtsync.hub.config.flow_groups import EVERY_ENTITY, for_each_system
 from crdtsync.hub.spec import Keys
+
+
+def clashes(document: Document, added: Document) -> Iterator[str]:
+    """The file's entities that have the name of an added one, but stand for another table of the same system.
+
+    Taken as an amendment, such an entity would lose its flow with "*", and its copies would get the section's records.
+    """
+    flows = [each for flow in document["flows"] if isinstance(flow, dict) for each in for_each_system(flow)]
+    whole = [flow.get("system") for flow in flows if flow.get("entity") == EVERY_ENTITY]
+    for flow in added["flows"]:
+        own = document["entities"].get(flow["entity"])
+        if flow["system"] in whole and isinstance(own, dict) and own.get("resource") not in (None, flow["resource"]):
+            yield flow["entity"]
 
 
 def insert(document: Document, added: Document, lines: dict[Keys, int], line: int) -> Document:

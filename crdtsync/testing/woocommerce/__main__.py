@@ -37,9 +37,11 @@ def main() -> None:
     parser = argparse.ArgumentParser("python -m crdtsync.testing.woocommerce", description="A WooCommerce stand-in.")
     parser.add_argument("--port", type=int, default=0, help="the port on 127.0.0.1 (default: a free one)")
     parser.add_argument("--webhook-url", help="for example http://127.0.0.1:7430/hooks/woo")
+    parser.add_argument("--key", default="", help="the API key (default: a random one)")
+    parser.add_argument("--key-secret", default="", help="its secret (default: a random one)")
     arguments = parser.parse_args()
     try:
-        shop = WooCommerceStandIn(port=arguments.port)
+        shop = WooCommerceStandIn(port=arguments.port, key=arguments.key, key_secret=arguments.key_secret)
     except (OSError, OverflowError) as error:
         parser.error(f"cannot listen on port {arguments.port}: {error}")
     with shop, suppress(KeyboardInterrupt):

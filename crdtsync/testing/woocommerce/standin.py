@@ -42,7 +42,7 @@ class WooCommerceStandIn(ProductActions):
     """A shop on loopback, for use in a `with` block.  A SKU or an id that it lacks raises KeyError.
 
     `permissions` are those of its API key: "read", "write" or "read_write".  `topics` are the webhooks to send.
-    `order_storage` is "hpos" or "posts".
+    `order_storage` is "hpos" or "posts".  `key` and `key_secret` are random by default.
     """
 
     def __init__(
@@ -52,6 +52,8 @@ class WooCommerceStandIn(ProductActions):
         permissions: str = "read_write",
         topics: Iterable[str] = TOPICS,
         order_storage: str = "hpos",
+        key: str = "",
+        key_secret: str = "",
     ) -> None:
         self._hooks = Hooks(self, lambda kind, number: self._read(kind, number))
         for topic in topics:
@@ -65,11 +67,11 @@ class WooCommerceStandIn(ProductActions):
         super().__init__(port=port)
         self.money_moved = 0  # the refunds, captures and voids that requests to the API have caused
         self.plain_permalinks = False  # while true, the API's addresses only redirect
-        key = Key(f"ck_{secrets.token_hex(20)}", f"cs_{secrets.token_hex(20)}", permissions)
+        api_key = Key(key or f"ck_{secrets.token_hex(20)}", key_secret or f"cs_{secrets.token_hex(20)}", permissions)
         self._site = Site(self, self.shop)
         routes = OrderApi(self._site, self._orders, self._fulfillments).routes
         routes |= CustomerApi(self._site, self.accounts).routes | CheckoutApi(self._site, self.checkout).routes
-        self._api = Api(self._site, key, self._hooks, routes)
+        self._api = Api(self._site, api_key, self._hooks, routes)
         shapes = OrderShapes(self.shop)
         self._renderers: dict[str, Callable[[Any], Json]] = {
             "product": Shapes(self.shop).product,

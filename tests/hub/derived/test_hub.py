@@ -296,10 +296,14 @@ def test_the_examples_of_the_reference(hub, systems):
         until(lambda requests=requests: len(systems["out"].writes) == requests)
 
 
-def test_the_join_of_the_readme(hub):
-    (join,) = [
-        text for text in fenced((Path(__file__).parents[3] / "README.md").read_text(), "toml") if "sql =" in text
-    ]
+def test_renaming_a_category_reaches_its_products(hub):
+    join = """
+[entities.category]
+
+[entities.product_page]
+key = "sku"
+sql = "select p._key as sku, p.title, c.name as category from product p join category c on c._key = p.category_id"
+"""
     node = hub(f"[entities.product]\n{join}").node
     node.map("product:A-1").update({"title": "Kettle", "category_id": 1})
     for name in ("Tea", "Teas"):

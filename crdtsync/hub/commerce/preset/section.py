@@ -39,6 +39,7 @@ class Shop(spec.Table):
     database: str
     parts: list[Part] = msgspec.field(default_factory=lambda: list(USUAL_PARTS))
     tables: dict[str, str] = {}  # other names for those in `TABLES`
+    entities: dict[str, str] = {}  # other names for their entities
 
     @property
     def shops(self) -> list[str]:
@@ -59,6 +60,12 @@ def mistakes(section: Shop, config: HubConfig) -> Findings:
     names = Counter(section.tables.get(name, name).casefold() for name in tables_of(section.parts))
     for name in (name for name, uses in names.items() if uses > 1):
         yield ("tables",), f"Two tables would be called {name!r}. Give each a name of its own."
+    usual = [table.entity for table in TABLES.values()]
+    for name in sorted(section.entities.keys() - set(usual)):
+        yield ("entities", name), f"There is no entity {name!r} to rename. The entities are {', '.join(usual)}."
+    names = Counter(section.entities.get(name, name).casefold() for name in usual)
+    for name in (name for name, uses in names.items() if uses > 1):
+        yield ("entities",), f"Two entities would be called {name!r}. Give each a name of its own."
 
 
 def tables_of(parts: list[Part]) -> dict[str, Table]:
@@ -82,14 +89,17 @@ def document(section: Shop, config: HubConfig) -> Keys:
             *_of_actions(section, config.systems[shop].type),
         ]
         flows += [{"system": shop, **flow} for flow in own]
-    return {"entities": {table.entity: _entity(table) for table in tables.values()}, "flows": flows}
+    named = {table.entity: section.entities.get(table.entity, table.entity) for table in tables.values()}
+    flows = [flow | {key: named[flow[key]] for key in ("entity", "lines") if key in flow} for flow in flows]
+    return {"entities": {named[table.entity]: _entity(table, named) for table in tables.values()}, "flows": flows}
 
 
-def _entity(table: Table) -> Keys:
+def _entity(table: Table, named: dict[str, str]) -> Keys:
     key, *others = table.columns
     keys: Keys = {"ids": "local"} if key == "id" else {}
     keys |= {"match": "email"} if "email" in table.columns else {}
-    keys |= {"foreign_keys": dict(table.foreign_keys)} if table.foreign_keys else {}
+    if table.foreign_keys:
+        keys["foreign_keys"] = {column: named[parent] for column, parent in table.foreign_keys.items()}
     return keys | {"fields": {name: _field(table, name) for name in others}}
 
 

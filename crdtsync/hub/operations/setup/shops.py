@@ -8,9 +8,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from crdtsync.hub.commerce.preset.section import USUAL_PARTS, tables_of
+from crdtsync.hub.commerce.preset.tables import TABLES
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.operations.errors import Rejected
-from crdtsync.hub.operations.setup.names import Names, listed
+from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, listed
 from crdtsync.hub.operations.setup.text import Value, assignments
 from crdtsync.hub.spec import HubConfig
 
@@ -124,8 +125,22 @@ def shop_text(shop: ShopAddress, credentials: Mapping[str, str], *, insecure: bo
 
 
 def hub_text(systems: list[str], shop: str, database: str, tables: TableChoice) -> str:
-    section: dict[str, Value] = {"system": [shop], "database": database, "tables": tables.renamed, "parts": USUAL_PARTS}
-    return "\n\n".join([HEADER, *systems, "\n".join(["[shop]", *assignments(section), OTHER_PARTS])]) + "\n"
+    return "\n\n".join([HEADER, *systems, section_text(shop, database, tables, {})]) + "\n"
+
+
+def section_text(shop: str, database: str, tables: TableChoice, entities: Mapping[str, str]) -> str:
+    """The `[shop]` table."""
+    section: dict[str, Value] = {"system": [shop], "database": database, "tables": tables.renamed}
+    section |= {"entities": dict(entities), "parts": USUAL_PARTS}
+    return "\n".join(["[shop]", *assignments(section), OTHER_PARTS])
+
+
+def choose_entities(config: HubConfig, catalogue: Catalogue) -> dict[str, str]:
+    """Other names for the entities whose usual name the file has, or a table that the hub may have added to it."""
+    usual = [table.entity for table in TABLES.values()]
+    taken = {name.casefold() for name in (*config.entities, *(table.name for table in catalogue.tables()))}
+    names = Names(NAME_LENGTH_MAX, tuple(taken))
+    return {name: names.take(f"shop_{name}") for name in usual if name in taken}
 
 
 def spelled_out(config: HubConfig) -> str:

@@ -1,0 +1,181 @@
+"""Follows Getting started, with the commands that the page has. Only its ports are replaced by free ones."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import sysconfig
+import time
+import urllib.request
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.cli.running import environment
+
+ROOT = Path(__file__).parent.parent
+PAGE = (ROOT / "docs/guide/getting-started.md").read_text()
+FROM_CLONE, FROM_URL, IN_EACH_TERMINAL, *STEPS = re.findall(r"^```\w+\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+PATIENCE = 300  # seconds
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+def wait_for(read, is_right):
+    deadline = time.monotonic() + PATIENCE
+    while not is_right(found := read()):
+        assert time.monotonic() < deadline, found
+        time.sleep(0.3)
+
+
+class Reader:
+    """Takes the page's blocks in their order. Each runs in a new shell, which repeats the earlier exports."""
+
+    def __init__(self, home, stack):
+        self.home, self.stack = home, stack
+        self.ports = {"7420": str(free_port()), "7480": str(free_port())}
+        self.blocks = [self.on_free_ports(block) for block in STEPS]
+        self.prelude = IN_EACH_TERMINAL
+        (home / "crdtsync-env/bin").mkdir(parents=True)  # in place of an installation, the code under test
+        (home / "crdtsync-env/bin/activate").write_text(f'PATH="{Path(sys.executable).parent}:$PATH"')
+        self.variables = environment(HOME=str(home), CRDTSYNC_LISTEN="127.0.0.1:0", CRDTSYNC_SERVE="127.0.0.1:0")
+
+    def on_free_ports(self, text):
+        return re.sub("|".join(self.ports), lambda match: self.ports[match[0]], text)
+
+    def run(self, block=None):
+        command = ["bash", "-ec", self.prelude + (block or self.blocks.pop(0))]
+        done = subprocess.run(command, env=self.variables, capture_output=True, text=True, timeout=PATIENCE)
+        assert done.returncode == 0 and "warning" not in done.stderr, done.stdout + done.stderr
+        return done.stdout
+
+    def see(self):
+        """Repeat a command until it prints what the page shows."""
+        command, shown = self.blocks.pop(0), self.blocks.pop(0)
+        wait_for(lambda: self.run(f"{command.rstrip()} 2>/dev/null || true"), shown.__eq__)
+
+    def start(self, until):
+        """Run a block whose last command goes on running."""
+        *first, last = self.blocks.pop(0).splitlines(keepends=True)
+        server = Server(self.prelude + "".join(first) + f"exec {last}", self)
+        self.prelude += "".join(line for line in first if line.startswith("export "))
+        server.wait_for(until)
+        return server
+
+
+class Server:
+    def __init__(self, script, reader):
+        self.log = reader.home / f"output-{len(reader.blocks)}"
+        with self.log.open("w") as log:
+            self.process = subprocess.Popen(
+                ["bash", "-ec", script], env=reader.variables, stdin=subprocess.PIPE, stdout=log, stderr=log, text=True
+            )
+        reader.stack.enter_context(self.process)
+        reader.stack.callback(self.process.kill)
+
+    def output(self):
+        assert self.process.poll() is None, self.log.read_text()
+        return self.log.read_text()
+
+    def wait_for(self, text):
+        wait_for(self.output, lambda output: text in output)
+
+    def type(self, lines):
+        self.process.stdin.write(lines)
+        self.process.stdin.flush()
+        return self.output()
+
+    def stop(self):
+        self.process.send_signal(signal.SIGTERM)  # a test that runs in the background has ^C ignored
+        assert self.process.wait(PATIENCE) == 0
+        assert not re.search("WARNING|ERROR|warning:", self.log.read_text()), self.log.read_text()
+
+
+def in_text(quoted):
+    """Words that the page quotes outside its blocks."""
+    assert f"`{quoted}`" in PAGE
+    return quoted
+
+
+def keep_two_databases_in_step(reader):
+    reader.run()  # makes the database
+    assert "5 rows to create" in reader.run()
+    hub = reader.start(until=in_text("First copy: all 5 rows written to branch"))
+    reader.run()  # changes the copy
+    reader.see()
+    return hub
+
+
+@pytest.fixture
+def reader(tmp_path):
+    if not shutil.which("sqlite3"):
+        pytest.skip("the sqlite3 command is not installed")
+    with ExitStack() as stack:
+        yield Reader(tmp_path, stack)
+
+
+def test_two_databases(reader):
+    keep_two_databases_in_step(reader).stop()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_the_whole_page(reader):
+    hub = keep_two_databases_in_step(reader)
+    assert re.search(r"cost .*2\.25.* branch", reader.run(in_text("crdtsync hub why purchase:TEA")))
+
+    shop = reader.start(until="Commands:")
+    shop.type(reader.blocks.pop(0))
+    hub.stop()
+    hub = reader.start(until=" is ready: ")
+    reader.see()  # the orders
+    reader.run()  # changes a price
+    wait_for(lambda: shop.type(in_text("list") + "\n"), lambda output: "Teapot  price 26" in output)
+
+    reader.see()  # the join
+    hub.stop()
+    hub = reader.start(until=" is ready: ")
+    shop.type(reader.blocks.pop(0))
+    reader.see()  # its table
+
+    (console,) = re.findall(r"<(http://.*?)>", reader.on_free_ports(PAGE))
+    hub.wait_for(f"The console is at {console.rstrip('/')}")
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(console, timeout=PATIENCE) as response:
+        assert b"<title>crdtsync" in response.read()
+    status = reader.blocks.pop(0).rstrip() + " || true"
+    wait_for(lambda: reader.run(status), lambda output: in_text("The hub is healthy") in output)
+    assert reader.blocks == []
+    hub.stop()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("source", ["clone", "url"])
+def test_install(tmp_path, source):
+    """Of the last commit. It needs no network and no compiler: the dependencies are those that the tests run with."""
+    if not (ROOT / ".git").exists():
+        pytest.skip("this is no clone")
+    subprocess.run(["git", "clone", "--quiet", "--depth=1", ROOT.as_uri(), tmp_path / "clone"], check=True)
+    create, install = FROM_CLONE.splitlines()
+    lend = f"echo {sysconfig.get_path('purelib')} > $(echo ~/crdtsync-env/lib/*/site-packages)/lent.pth"
+    older_tools = "pip uninstall --quiet --yes setuptools"  # Python 3.11 brings its own, which would hide the lent one
+    lines = [create, older_tools, lend, install if source == "clone" else FROM_URL, IN_EACH_TERMINAL]
+    lines += ["command -v crdtsync", "crdtsync hub init", "python -c 'import crdtsync; print(crdtsync.__file__)'"]
+    variables = environment(
+        HOME=str(tmp_path), URL=(tmp_path / "clone").as_uri(), CRDTSYNC_PURE="1", PYTHONPATH="", PIP_NO_INDEX="1",
+        PIP_NO_BUILD_ISOLATION="0", PATH=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+    )  # fmt: skip
+    done = subprocess.run(
+        ["bash", "-ec", "\n".join(lines)], cwd=tmp_path / "clone", env=variables, capture_output=True, text=True
+    )
+    assert done.returncode == 0 and "does not provide the extra" not in done.stderr, done.stdout + done.stderr
+    assert all(line.startswith(f"{tmp_path}/crdtsync-env/") for line in done.stdout.splitlines()[-2:])
