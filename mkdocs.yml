@@ -193,6 +193,7 @@ nav:
       - design/fast-paths.md
       - design/testing.md
   - Project:
+      - promises.md
       - limits.md
       - trust.md
       - benchmarks.md

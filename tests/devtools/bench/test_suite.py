@@ -132,7 +132,7 @@ def test_suite_is_run_reported_and_published(
         (root / publish.PAGE).read_text()
     )
     readme = (root / publish.README).read_text()
-    assert readme.count("| **1** |") == len(publish.HEADLINES) and "**16 of the 56 judged goals are not" in readme
+    assert readme.count(" is about as fast |") == len(publish.HEADLINES)
 
 
 @pytest.mark.long

@@ -26,6 +26,7 @@ from crdtsync.daemon.escape import safe
 @click.option("--two-way", is_flag=True, help="Changes in any of the databases reach all others.")
 @click.option("--tables", metavar="NAMES", multiple=True, help="These tables or patterns, such as `a,b,sales.*`.")
 @click.option("--insecure", is_flag=True, help="Allow connections without TLS to other machines.")
+@click.option("--add", is_flag=True, help="Add the shop to FILE, which has the database of --to.")
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 def init(
     file: Path,
@@ -34,6 +35,7 @@ def init(
     two_way: bool,
     tables: tuple[str, ...],
     insecure: bool,
+    add: bool,
     force: bool,
 ) -> None:
     """Write a hub file: for a shop, for whole databases, or a starter that needs no server.
@@ -48,18 +50,21 @@ def init(
 
     Without them, it is a commented example. The two SQLite databases that it keeps in step are created beside it.
     """
-    from crdtsync.hub.operations.setup.draft import Request, write_hub_file
+    from crdtsync.hub.operations.setup.draft import Request, add_shop, write_hub_file
     from crdtsync.hub.operations.starter import write_starter
 
     if re.match(r"(postgres(ql)?|mysql|mariadb|sqlite|delta(\+s3)?|(\w+\+)?https?):/", str(file)):
         raise click.UsageError("FILE is the hub file to write. Put --from or --to before each URL.")
+    if add and force:
+        raise click.UsageError("Pass either --add or --force.")
     if source and targets:
-        outcome = write_hub_file(file, Request(source, targets, two_way, tables, insecure), force=force)
-        say(f"Wrote {file}.")
+        request = Request(source, targets, two_way, tables, insecure)
+        outcome = add_shop(load_hub_file(file), request) if add else write_hub_file(file, request, force=force)
+        say(f"Added the shop to {file}." if add else f"Wrote {file}.")
         for note in outcome.notes:
             say(note)
         _say_next_steps(file, outcome.passwords)
-    elif source is not None or targets or two_way or tables or insecure:
+    elif source is not None or targets or two_way or tables or insecure or add:
         raise click.UsageError("Name the databases with both --from and --to.")
     else:
         say(f"Wrote {', '.join(map(str, write_starter(file, force=force)))}. Next:")

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, unquote
 
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, plain_name
-from crdtsync.hub.spec import STORE
+from crdtsync.hub.spec import STORE, HubConfig
 
 TYPES = {
     "postgresql": "postgres",
@@ -97,6 +97,24 @@ def shop_database(url: str, shop: str, folder: Path) -> Address:
     address = _address(url, "--to", folder)
     address.name = Names(NAME_LENGTH_MAX, (STORE, shop)).take(plain_name(address.database, "db").lower())
     return address
+
+
+def system_at(url: str, config: HubConfig) -> str:
+    """The name of the file's system that is the database at `url`.  Raises Rejected."""
+    address = _address(url, "--to", config.folder)
+    systems = {name: each.settings for name, each in config.systems.items() if each.type == address.type}
+    for name, settings in systems.items():
+        location = getattr(settings, LOCATION_KEYS[address.type])
+        if address.file is None and _place(location) == _place(address.location):
+            return name
+        if (config.folder / location).resolve() == address.file:
+            return name
+    raise Rejected(f"{config.path} does not have the database of --to. Give its URL as the file has it.")
+
+
+def _place(url: str) -> str:
+    """The host, the port and the database."""
+    return url.partition("://")[2].partition("?")[0].rpartition("@")[2]
 
 
 def _address(url: str, option: str, folder: Path) -> Address:

@@ -9,15 +9,16 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from crdtsync.errors import ConfigError
+from crdtsync.errors import ConfigError, FileThere
 from crdtsync.hub.config import parse
 from crdtsync.hub.config.checks import new_connector
+from crdtsync.hub.config.ids import is_database
 from crdtsync.hub.connector import Connector, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.setup import entities, migrations, references, shops
-from crdtsync.hub.operations.setup.addresses import Address, addresses, shop_database
+from crdtsync.hub.operations.setup.addresses import Address, addresses, shop_database, system_at
 from crdtsync.hub.operations.setup.existing_rows import choose_ids
 from crdtsync.hub.operations.setup.notes import GUARDS, about_copied_triggers, about_schemas, about_target, loose_ends
 from crdtsync.hub.operations.setup.selection import select
@@ -44,8 +45,11 @@ class Outcome:
 
 def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outcome:
     """Raises FileThere unless `force` is set, Rejected, NotFound for a database that cannot be read, and OSError."""
+    shop = shops.shop_address(request.source)
+    if shop is not None and path.exists() and not force:
+        raise FileThere(f"{path} exists already.", hint="Pass --add to add the shop to it, or --force to replace it.")
     refuse_to_replace(path, force=force)
-    if (shop := shops.shop_address(request.source)) is not None:
+    if shop is not None:
         return _write_shop_file(path, shop, request)
     everything = addresses(request.source, request.targets, path.parent)
     source = everything[0]
@@ -102,12 +106,43 @@ def write_hub_file(path: Path, request: Request, *, force: bool = False) -> Outc
     return Outcome(notes, passwords)
 
 
-def _write_shop_file(path: Path, shop: shops.ShopAddress, request: Request) -> Outcome:
+def add_shop(config: HubConfig, request: Request) -> Outcome:
+    """Append a shop to a hub file that has its database.  Raises Rejected, NotFound, ConfigError and OSError."""
+    path, shop = config.path, shops.shop_address(request.source)
+    if shop is None:
+        raise Rejected(f"--add takes a shop as --from. To add a database, edit {path}.")
+    if "shop" in config.spelled_out or shop.name in config.systems:
+        raise Rejected(f"{path} has a shop already. Give another its own [systems.NAME], and list it in [shop].")
+    system, database = _shop_system(path, shop, request), system_at(request.targets[0], config)
+    with _connected(config, database, database) as connector:
+        tables = shops.choose_tables(connector.catalogue())
+        renamed = shops.choose_entities(config, connector.catalogue())
+    addition = f"\n{system}\n\n{shops.section_text(shop.name, database, tables, renamed)}\n"
+    assert config.written is not None
+    parse(config.written.text + addition, path)
+    with path.open("a", encoding="utf-8") as file:
+        file.write(addition)
+    notes = list(tables.notes(database))
+    if any(is_database(config, name) for name in config.systems if name != database):
+        notes.append("The other databases do not get the shop's tables.")
+    notes += [
+        f"The shop's entity {usual} is called {name}, since its name is taken." for usual, name in renamed.items()
+    ]
+    return Outcome(notes, {})
+
+
+def _shop_system(path: Path, shop: shops.ShopAddress, request: Request) -> str:
+    """Its `[systems.NAME]` table.  Raises Rejected."""
     if len(request.targets) > 1 or request.two_way or request.tables:
         raise Rejected("A shop takes one --to, and neither --two-way nor --tables. Edit `parts` in the file instead.")
-    database = shop_database(request.targets[0], shop.name, path.parent)
     system = shops.shop_text(shop, shop.credentials(os.environ), insecure=request.insecure)
     _parsed(system, path, shop.name, os.environ)
+    return system
+
+
+def _write_shop_file(path: Path, shop: shops.ShopAddress, request: Request) -> Outcome:
+    system = _shop_system(path, shop, request)
+    database = shop_database(request.targets[0], shop.name, path.parent)
     path.parent.mkdir(parents=True, exist_ok=True)
     with _catalogue(database, path, request) as catalogue:
         tables = shops.choose_tables(catalogue)
@@ -136,9 +171,15 @@ def _catalogue(address: Address, path: Path, request: Request) -> Iterator[Catal
 def _connector(address: Address, path: Path, request: Request) -> Iterator[Connector]:
     text = systems_text([address], insecure=request.insecure)
     config = _parsed(text, path, address.name, {**os.environ, **address.environment})
+    with _connected(config, address.name, address.location) as connector:
+        yield connector
+
+
+@contextmanager
+def _connected(config: HubConfig, system: str, location: str) -> Iterator[Connector]:
     try:
-        with closing(new_connector(config, address.name)) as connector:
+        with closing(new_connector(config, system)) as connector:
             yield connector
     except Unavailable as error:
-        message = f"Cannot read the tables of {address.location}. {config.redact(str(error))}"
+        message = f"Cannot read the tables of {location}. {config.redact(str(error))}"
         raise NotFound(message, hint="Check the URL. A server must be running, and have the database.") from None
