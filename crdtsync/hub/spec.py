@@ -234,31 +234,32 @@ class Flow(Table):
     repair: bool = True
     deletes_max: Annotated[int, Meta(ge=0)] = 100  # of those that one verification infers
     explicit_deletes_max: Annotated[int, Meta(ge=0)] = 0  # a minute; 0 is no limit
-    explicit_deletes_share: Annotated[float, Meta(ge=0, le=1)] = 0  # of the table in a minute; 0 is no limit
-    reload_wait: Seconds = Seconds(600)  # for which a few rows may be missing after a table was emptied or replaced
-    existing: Literal["overwrite", "ask"] = "overwrite"  # a target's own rows that have the keys of records
     latency_max: Seconds = Seconds(1)  # 0 is no limit
     deliver: Literal["state", "changes"] = "state"
     since: str = ""  # with `deliver = "changes"`: the time of the first change to send.  Empty: the flow's first start
     when: str = ""  # with `deliver = "changes"`: a condition on `old` and `new`
     table_like: str = ""  # a system.  The hub creates the flow's table like the entity's there, and adds new columns
-    schema: Literal["columns", "whole"] = "columns"  # with `table_like`: `whole` also copies indexes, views and so on
-    create_table: dict[str, str] = {}  # the columns with which the hub creates a missing table; see `config/columns.py`
-    opening_count: bool = False  # with `counts = false`: the system's level opens a ledger that has had no count
     all_columns: bool = False  # without a `map`: the columns of its table, whichever fields the entity lists
     foreign_keys: dict[str, str] = {}  # of the entity
     unexplained: Literal["correct", "adjust", "conflict"] = "correct"  # for a level that no order explains in time
     sells: Sells | None = None
     each: str | list[str] = ""  # a list in the system's documents, whose elements are the records; or lists in lists
     document: str = "id"  # with `each`: identifies a document that no flow reads whole
-    all_amounts: bool = False  # of a shop's orders: the default map has the amounts that 0.3.0 lacked
     lines: str = ""  # of a shop's shipments: the entity whose records are their lines
     atomic: bool = True  # of an entity with partitions: they write a source's transaction to a database together
+    own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
+    # New fields go at the end, since programs may pass the earlier ones by position.
+    explicit_deletes_share: Annotated[float, Meta(ge=0, le=1)] = 0  # of the table in a minute; 0 is no limit
+    reload_wait: Seconds = Seconds(600)  # for which a few rows may be missing after a table was emptied or replaced
+    existing: Literal["overwrite", "ask"] = "overwrite"  # a target's own rows that have the keys of records
+    schema: Literal["columns", "whole"] = "columns"  # with `table_like`: `whole` also copies indexes, views and so on
+    create_table: dict[str, str] = {}  # the columns with which the hub creates a missing table; see `config/columns.py`
+    opening_count: bool = False  # with `counts = false`: the system's level opens a ledger that has had no count
+    all_amounts: bool = False  # of a shop's orders: the default map has the amounts that 0.3.0 lacked
     keeps_json_text: bool = False  # a flow of its entity has schema = "whole"; see `kit/json_null.py`
     has_local_ids: bool = False  # its entity has ids = "local"
     purpose: str = ""  # for which the system needs a person's consent
     restriction: Restriction | None = None
-    own_keys: Share | None = None  # in a partition.  `scan` and `read_range` may leave out the records with other keys
     schedule: str = ""  # a cron expression.  The flow polls and delivers only then; see `logs/runs.py`
     time_zone: str = "UTC"  # of `schedule`
 
@@ -334,16 +335,17 @@ class Entity(Table):
     rules: dict[str, str] = {}
     fields: dict[str, Field] = {}
     foreign_keys: dict[str, str] = {}  # a field, or a column of the key -> the entity whose key it holds
-    loose_keys: dict[str, LooseKey] = {}  # the file's `foreign_keys` that are no texts.  An `entity` is in both
     # `ranges`: shared keys, which each database takes from a range of its own.  `local`: each has its own for a record
     ids: Ids = "shared"
     match: str | list[str] = ""  # with local ids: the fields by which existing rows are paired
-    # With shared keys: two-way rows that differ at the first start wait for a person, except the ids from 1 to this
-    ask_above: Annotated[int, Meta(ge=0)] | None = None
     resource: str = ""  # for those of its flows that name none
     key: str | list[str] = ""  # likewise.  With `sql`, also the columns of the result that identify a record
     sql: str = ""  # the entity is derived: its records are the result of this query
     partitions: Annotated[int, Meta(ge=1, le=64)] = 1  # above 1, so many hubs divide its records by their keys
+    # New fields go at the end, since programs may pass the earlier ones by position.
+    loose_keys: dict[str, LooseKey] = {}  # the file's `foreign_keys` that are no texts.  An `entity` is in both
+    # With shared keys: two-way rows that differ at the first start wait for a person, except the ids from 1 to this
+    ask_above: Annotated[int, Meta(ge=0)] | None = None
     # The field that holds a person's consent, or one for each purpose.  None: that of the records which it refers to
     consent: str | dict[str, str] | bool | None = None
     regions: dict[str, str | bool] | bool | None = None  # for each, whose personal fields may go there.  None: likewise

@@ -47,15 +47,17 @@ def keys() -> Iterator[tuple[str, list[str]]]:
     for name, table in tables():
         for field in msgspec.structs.fields(table):
             values = [] if field.type is Any else accepted(field.type)
-            yield f"{name}.{field.encode_name}", [*_default(field), *values]
+            yield f"{name}.{field.encode_name}", [*_default(table, field), *values]
 
 
-def _default(field: msgspec.structs.FieldInfo) -> list[str]:
+def _default(table: type, field: msgspec.structs.FieldInfo) -> list[str]:
     if field.required:
         return []
     value = field.default_factory() if field.default is msgspec.NODEFAULT else field.default
     if isinstance(value, spec.Table):
         return []  # its own keys have the defaults
+    if value is None:  # it means the former default, and lets `hub check` see that the key is unset
+        value = getattr(table, "former_defaults", {}).get(field.name)
     return [f"default={_text(value)}"]
 
 

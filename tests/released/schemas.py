@@ -12,7 +12,8 @@ from msgspec import inspect as types
 
 NUMBERS = [-1, 0, 0.5, 1, 10, 100, 1000, 10_000, 100_000, 1_000_000_000]
 TEXTS = ["", "text", "30", "250ms", "1.5 s", "5m", "2h", "7d"]
-SAMPLES = [*NUMBERS, *TEXTS, True, [], ["text"], [1], {}, {"key": "text"}, {"key": 1}]
+FORMER_CHOICES = ["iso", "seconds", "milliseconds"]  # of keys that now take other text too
+SAMPLES = [*NUMBERS, *TEXTS, *FORMER_CHOICES, True, [], ["text"], [1], {}, {"key": "text"}, {"key": 1}]
 
 
 def accepted(kind: Any) -> list[str]:

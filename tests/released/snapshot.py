@@ -84,7 +84,8 @@ def _module_member(module: ModuleType, name: str) -> str:
     member = getattr(module, name)
     if inspect.isclass(member):
         called = name in CONSTRUCTED or module.__name__.startswith("crdtsync.hub")
-        return describe(module, name) if called else ATTRIBUTE
+        has_signature = member.__init__ is not Exception.__init__
+        return describe(module, name) if called and has_signature else ATTRIBUTE
     return describe(module, name)
 
 
