@@ -516,7 +516,7 @@ class BackupDamaged(EnvironmentFault):
 class CannotDecrypt(EnvironmentFault):
     """A file is encrypted with age, and no identity was given, none fits, or the file is cut short or changed."""
 
-    hint = "Pass the file that has its secret key with --identity."
+    hint = "Pass the file that has its secret key with --identity, or in Python as `identity`."
     exit_code = 5
 
 

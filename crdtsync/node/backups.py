@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from crdtsync import encryption
 from crdtsync.backup.chain import Chain, as_list
 from crdtsync.backup.content import Section, Summary
 from crdtsync.backup.reader import Backup
@@ -30,7 +31,7 @@ from crdtsync.backup.restorer import open_loaded
 from crdtsync.backup.writer import Progress, Since, Stream, check_free, write_file
 from crdtsync.clocks.vector import covers
 from crdtsync.datatypes.features import first_packed_need
-from crdtsync.errors import BackupMismatch, CrdtsyncError
+from crdtsync.errors import BackupMismatch, ConfigError, CrdtsyncError
 from crdtsync.storage.backup.merge import Merged
 from crdtsync.storage.filenames import RECEIVED, SCRATCH
 from crdtsync.storage.store import Store
@@ -60,11 +61,11 @@ class Backups:
 
     # -- creating
 
-    def stream(self, since: PathName | None, parent: str = "") -> Stream:
+    def stream(self, since: PathName | None, parent: str = "", keys: encryption.Keys = ()) -> Stream:
         """Return a point-in-time backup as an iterator of bytes."""
         self._local.check()
         try:
-            builds_on = self._since(since, parent)
+            builds_on = self._since(since, parent, keys)
             self.ensure_cluster()
             return self._complete_stream(builds_on)
         except CrdtsyncError as error:
@@ -89,21 +90,28 @@ class Backups:
         if self._store.identity.cluster() == 0:
             self._network().found()
 
-    def _since(self, since: PathName | None, parent: str) -> Since | None:
+    def _since(self, since: PathName | None, parent: str, keys: encryption.Keys) -> Since | None:
         """Resolve the base of an incremental backup: a path object names the parent's file, a string is a token."""
         if since is None or since == "":
             return None
         if isinstance(since, str):
             return Since(self._sessions.expanded(self._sessions.read(since)), parent)
-        with Backup(since) as backup:
+        with Backup(since, keys) as backup:
             return Since({section.name: section.clock for section in backup.sections}, backup.header.id)
 
-    def write(self, path: PathName, since: PathName | None, force: bool, progress: Progress | None) -> Summary:
+    def write(
+        self, path: PathName, since: PathName | None, force: bool, progress: Progress | None,
+        encrypt_to: str | Sequence[str], identity: PathName | Sequence[PathName],
+    ) -> Summary:  # fmt: skip
         """Write a backup to a file and return its summary."""
         try:
-            check_free(Path(path), force, since)
-            with self.stream(since) as stream:
-                summary = write_file(stream, path, force, progress)
+            to = encryption.recipients([encrypt_to] if isinstance(encrypt_to, str) else encrypt_to)
+            keys = encryption.identities(as_list(identity))
+            if not to and Path(path).name.lower().endswith(encryption.SUFFIX):
+                raise ConfigError(f"The name {path} needs `encrypt_to`.", hint="Pass a public key, or choose another.")
+            check_free(Path(path), force, since, keys)
+            with self.stream(since, keys=keys) as stream:
+                summary = write_file(stream, path, force, progress, to=to)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
         log.info("%s: backup %s written: %d rows, %d bytes", self._store.node, summary.id, summary.rows, summary.bytes)
@@ -111,15 +119,18 @@ class Backups:
 
     # -- merging
 
-    def merge(self, paths: PathName | Sequence[PathName], progress: Progress | None) -> Merged:
+    def merge(
+        self, paths: PathName | Sequence[PathName], progress: Progress | None, identity: PathName | Sequence[PathName]
+    ) -> Merged:
         """Merge a chain of backups into this node."""
         self._local.check()
         try:
             self._store.core.check_not_reentrant()
             with self._merging:
                 self._local.check_writable()  # if the node was closed meanwhile, another may own the directory
+                keys = encryption.identities(as_list(identity))
                 with self._scratch() as scratch:
-                    done = self._merge_chain(Chain(as_list(paths)), scratch, progress)
+                    done = self._merge_chain(Chain(as_list(paths), keys), scratch, progress)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
         self._local.wait_durable()

@@ -543,17 +543,20 @@ class Node(TypedAccessors, BulkCalls):
         since: str | os.PathLike[str] | None = None,
         force: bool = False,
         progress: Callable[[int, int | None], None] | None = None,
+        encrypt_to: str | Sequence[str] = (),
+        identity: str | os.PathLike[str] | Sequence[str | os.PathLike[str]] = (),
     ) -> Summary:
         """Write a point-in-time backup of all buckets to the file `path`, without blocking writers.
 
         `since` makes the backup incremental. It is the token of an earlier backup or a Path to its file, and restoring
         then needs both. An existing file raises FileThere unless `force` is set, and the file of `since` is never
-        overwritten. `progress(done, total)` is called with row counts.
+        overwritten. `progress(done, total)` is called with row counts. `encrypt_to` are public keys of age or SSH, and
+        `identity` the files of secret keys, which an encrypted file in `since` needs.
 
         Raises BackupMismatch if this node lacks the state of `since`, InvalidToken, BackupExpired, RowDamaged,
-        StartingOver, DiskFull or OSError; `path` is unchanged then.
+        StartingOver, ConfigError, CannotDecrypt, DiskFull or OSError; `path` is unchanged then.
         """
-        return self.backups.write(path, since, force, progress)
+        return self.backups.write(path, since, force, progress, encrypt_to, identity)
 
     def backup_stream(self, *, since: str | os.PathLike[str] | None = None, parent: str = "") -> Stream:
         """Return a backup as an iterator over the bytes of its file. Close it, for example with `with`.
@@ -568,19 +571,20 @@ class Node(TypedAccessors, BulkCalls):
         paths: str | os.PathLike[str] | Sequence[str | os.PathLike[str]],
         *,
         progress: Callable[[int, int | None], None] | None = None,
+        identity: str | os.PathLike[str] | Sequence[str | os.PathLike[str]] = (),
     ) -> Merged:
         """Merge a full backup and its incremental backups into this node, and through it into the cluster.
 
         Data that the cluster has deleted since stays deleted, and data that it has lost comes back. Merging is
         idempotent. To create a new store from a backup, use crdtsync.backup.restore. `progress(done, total)` is called
-        with byte counts.
+        with byte counts. `identity` are the files of secret keys, for encrypted backups.
 
         Returns the numbers of rows changed, conflicts, registers rewritten and cells deleted again. Raises
-        BackupMismatch, BackupDamaged, MembershipMisuse on an edge node, and the errors of a write.
+        BackupMismatch, BackupDamaged, CannotDecrypt, MembershipMisuse on an edge node, and the errors of a write.
         """
         if self.config.is_edge:  # it may send only its own writes
             raise self.local.refused(MembershipMisuse("An edge node cannot merge a backup.", hint="Use a member."))
-        return self.backups.merge(paths, progress)
+        return self.backups.merge(paths, progress, identity)
 
     def _net(self) -> Network:
         self.local.check()

@@ -7,6 +7,7 @@ import pyrage
 import pytest
 
 from crdtsync import open as open_node
+from crdtsync.errors import CannotDecrypt, ConfigError
 from tests.cli.running import call
 from tests.test_encryption import key_pair
 
@@ -117,3 +118,19 @@ def test_options_that_would_leave_plaintext_are_refused(public, run):
     assert "no public key" in run("export", "--to", "e", "--encrypt-to", "").err
     assert "missing" in run("import", "identity", "--identity", "missing").err
     assert sorted(os.listdir()) == ["identity", "other"]
+
+
+def test_a_program_makes_and_merges_encrypted_backups(tmp_path, public):
+    full, later = tmp_path / "full.bak.age", tmp_path / "later.bak.age"
+    with open_node(tmp_path / "data") as node, open_node(tmp_path / "empty") as empty:
+        node.pncounter("visits").increment(2)
+        with pytest.raises(ConfigError, match="needs `encrypt_to`"):
+            node.backup(full)
+        node.backup(full, encrypt_to=public)
+        node.pncounter("visits").increment(3)
+        node.backup(later, since=full, encrypt_to=[public], identity="identity")
+        assert plaintext(full) and plaintext(later)
+        with pytest.raises(CannotDecrypt, match="another key"):
+            empty.restore([full, later], identity=tmp_path / "other")
+        empty.restore([full, later], identity=["other", "identity"])
+        assert empty.pncounter("visits").value == 5

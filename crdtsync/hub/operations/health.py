@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -20,6 +21,7 @@ RECENT_SECONDS = 30  # latency counts for the minutes that reach into this time
 LASTING_MINUTES = 5  # as in the alert
 DELIVERIES_MIN = 10  # a single one after an outage says little
 STALLED_SECONDS = 10  # beyond `latency_max`, from which a flow is degraded at once
+BATCH_STALLED_SECONDS = 300  # the same in the tier `batch`, where one write can rewrite many large files
 QUESTIONS = {  # by the kind of a flow's conflict
     "gap": "Changes were lost.",
     "existing": "The target has rows of its own, which are not overwritten until a person decides.",
@@ -160,10 +162,20 @@ def _behind(row: Row, flow: FlowInfo) -> Iterator[str]:
 
 
 def _slow(row: Row, flow: FlowInfo, latency: Latency | None, polled_every: float) -> Iterator[str]:
-    if flow.tier == "batch":
-        return
-    if row["lag"] and row["freshness"] > flow.latency_max + STALLED_SECONDS:
+    if row["lag"] and row["freshness"] > flow.latency_max + _patience(flow):
         yield f"It has a backlog, and has made no progress for {row['freshness']:,.0f} s."
+    if flow.tier == "batch" or latency is None:
+        return
     limit = flow.latency_max + polled_every
-    if latency is not None and (latency.lasting > limit or latency.recent > limit + STALLED_SECONDS):
+    if latency.lasting > limit or latency.recent > limit + STALLED_SECONDS:
         yield f"Changes take {latency.recent:,.1f} s to arrive (p95), and `latency_max` is {flow.latency_max:g} s."
+
+
+def _patience(flow: FlowInfo) -> float:
+    """Seconds without progress, beyond `latency_max`.  With a schedule they count from the start of the run."""
+    if flow.tier != "batch":
+        return STALLED_SECONDS
+    if flow.schedule:
+        return BATCH_STALLED_SECONDS
+    # A two-way flow knows only when it last delivered, and not since when its backlog waits.
+    return math.inf if flow.two_way else flow.every + BATCH_STALLED_SECONDS

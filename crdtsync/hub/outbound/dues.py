@@ -36,6 +36,7 @@ class Due:
     is_all: bool = False  # nothing else was due
     has_more: bool = False  # and it can be taken at once
     may_have_more: bool = False  # the next changes may not wake the loop, so it looks again soon
+    is_judging: bool = False  # it has yet to find all records whose consent has changed with another record
     carried: list[CarriedRows] = field(default_factory=list)  # of the flows whose keys change with this one's
     # Of a flow that takes part in a window of the change log:
     share: Share | None = None

@@ -2,7 +2,8 @@
 
 A run lasts until each of the flows has had its first copy, and has delivered what was stored when the run began.  They
 end it together, so that a database is left with whole transactions.  Between runs the flows are closed and have no
-connection.  Only a request wakes them, such as a backfill or an erasure, and then they take no changes.
+connection.  Only a request wakes them, such as a backfill or an erasure, and then they take no changes.  For a database
+it starts a run instead, since a requested row may refer to one that waits.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ class ScheduledLoop(DeliveryLoop):
         super().__init__(worker, flows, batches)
         self._runs = {each: each.runs for each in flows if each.runs is not None}
         self._in_run: dict[Delivery, Runs] = {}
+        self._runs_on_request = all(each.is_ordered and not each.route.two_way for each in flows)
 
     def run(self, candidates: Callable[[], Sequence[Delivery]]) -> Steps[None]:
         self._in_run = {}
@@ -40,7 +42,10 @@ class ScheduledLoop(DeliveryLoop):
     def _awake(self, flows: Sequence[Delivery]) -> Sequence[Delivery]:
         """Those that have a run to do.  Without any, all of them if one has a request."""
         before, self._in_run = self._in_run, {}
-        for each in self._due(flows):
+        due = self._due(flows)
+        if not due and self._runs_on_request and self._has_requests(flows):
+            due = self._unpaused(flows)
+        for each in due:
             runs = self._in_run[each] = self._runs[each]
             if each not in before:
                 runs.attempt(each.worker.error)
@@ -80,6 +85,8 @@ class ScheduledLoop(DeliveryLoop):
 
     def _commit(self, dues: Dues, asked: float) -> None:
         super()._commit(dues, asked)
+        if any(due.is_judging for due in dues.values()):
+            return
         if self._in_run and all(_has_delivered(each, runs) for each, runs in self._in_run.items()):
             covered = min(each.delivered_until for each in self._in_run)
             for runs in self._in_run.values():

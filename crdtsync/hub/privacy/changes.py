@@ -94,7 +94,6 @@ class ScreenedChanges(DueChanges):
         ran_unrestricted = bool(self._store.rows.get(state.UNNOTED + route.flow.name))
         self._items = self._screened = ScreenedItems(route, dependents, ran_unrestricted=ran_unrestricted)
         self._dependents, self._watch = dependents, Watch(self._store, route.flow.name, dependents, self._has_changed)
-        self._has_more = False  # of the watch
 
     def _has_changed(self, key: str, level: Level) -> bool:
         sent = self._screened.level_sent(key)
@@ -116,12 +115,12 @@ class ScreenedChanges(DueChanges):
         super().close()
 
     def take_requests(self, due: Due) -> None:
-        self._has_more = self._watch.advance()
+        due.is_judging = self._watch.advance()
         super().take_requests(due)
 
     def take_changes(self, due: Due, most: int) -> None:
         super().take_changes(due, most)
-        due.has_more |= self._has_more
+        due.has_more |= due.is_judging
 
     def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
         """A batch outlasts an outage of the system, during which consent can be withdrawn."""

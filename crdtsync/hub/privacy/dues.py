@@ -77,9 +77,9 @@ class ScreenedRecords(DueRecords):
         self._watch.open(news)
 
     def take_requests(self, due: Due) -> None:
-        has_more = self._watch.advance()
+        due.is_judging = self._watch.advance()
         super().take_requests(due)
-        due.has_more |= has_more
+        due.has_more |= due.is_judging
 
     def close(self) -> None:
         self._watch.close()

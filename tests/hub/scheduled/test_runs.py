@@ -343,3 +343,20 @@ def test_a_run_that_hangs_degrades_the_hub(site, systems):
     site.await_state("running")
     assert clock.virtual.run_until(lambda: site.row()["degraded"], 15, 2)
     assert "has made no progress" in site.row()["degraded"][0]
+
+
+@pytest.mark.parametrize("pace", [NIGHTLY, 'every = "10m"'], ids=["scheduled", "every"])
+def test_a_batch_that_hangs_degrades_the_hub(site, hub, systems, pace):
+    site = site(EXPORT)
+    site.hub.stop()
+    site.hub = hub(EXPORT.replace(NIGHTLY, f'tier = "batch"\n{pace}\n'))
+    clock.sleep(2)
+    systems["lake"].answer = lambda write: Result("retry", "busy", retry_after=600)
+    systems["erp"].put("a", n=1)
+    clock.sleep(1)
+    site.restart_at(site.next_run() if pace == NIGHTLY else clock.time() + 600)
+    clock.sleep(15)
+    assert site.status()["state"] == "healthy"  # one large commit can take that long
+    site.restart_at(clock.time() + 300)
+    clock.sleep(2)
+    assert any("has made no progress" in text for text in site.status()["warnings"])
