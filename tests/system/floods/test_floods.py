@@ -307,14 +307,14 @@ def test_watch_flood_is_bounded(victim: Victim, size: int) -> None:
     """Up to `watchers_max` watches are accepted, the rest count as `server_busy`, and all are released at the end."""
     request = message(pb.WatchRequest(bucket="default").SerializeToString())
     refused = victim.stats()["counters"].get("server_busy", 0)
-    with unharmed(victim, 512 * size), connections(victim, "data", max(size // 400, 2), wire.HELLO) as attackers:
-        each = size // len(attackers)
-        for line in attackers:
-            line.settimeout(20)
-            for stream in range(1, 2 * each, 2):
-                watch = frame(wire.HEADERS, wire.END_HEADERS, stream, call("/crdtsync.v1.Data/Watch"))
-                if not push(line, watch + frame(wire.DATA, wire.END_STREAM, stream, request)):
-                    break
+    many = max(size // 400, 2)
+    watches = b"".join(
+        frame(wire.HEADERS, wire.END_HEADERS, stream, call("/crdtsync.v1.Data/Watch"))
+        + frame(wire.DATA, wire.END_STREAM, stream, request)
+        for stream in range(1, 2 * (size // many), 2)
+    )
+    # Each connection floods at once: the node would close a silent one before the last is open.
+    with unharmed(victim, 512 * size), connections(victim, "data", many, wire.HELLO + watches):
         until(lambda: victim.stats()["counters"].get("server_busy", 0) > refused, 60)
         victim.assert_serving()
         assert victim.stats()["watches"] <= 64  # fewer if keepalive has closed some connections
