@@ -32,7 +32,7 @@ has the checks of what a connector returns.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -340,6 +340,9 @@ class Connector:
     may_roll_back: Callable[[], bool] = staticmethod(lambda: False)
     # Returns whether the hub has a record with this key in a flow's entity.  Outside a hub, it may have any.
     has_record: Callable[[Flow, str], bool] = staticmethod(lambda flow, key: True)
+    # With `has_own_ids`: returns the key and the values of each record that the hub has in a flow's entity.  It raises
+    # Unavailable until the other systems have been read.  None outside a hub.
+    existing_records: Callable[[Flow], Iterable[tuple[str, dict[str, Any]]]] | None = None
     # This node's time in the role for which the instance works, with its fencing token.  None outside a running hub.
     term: Term | None = None
     clock: Clock = SYSTEM_CLOCK  # that of the hub, which is virtual in the simulator
@@ -410,6 +413,10 @@ class Connector:
     def proves_absence(self, flow: Flow) -> bool:
         """False if `scan` probably lists all records, but nothing says so.  A person then confirms every deletion."""
         return True
+
+    def page_pause(self) -> float | None:
+        """Unless it `scans_cheaply`: the seconds between two pages of a regular verification.  None stands for 10."""
+        return None
 
     def records_expire(self, flow: Flow) -> bool:
         """Whether the system drops or hides records by design, as a cache does.  May connect.

@@ -258,6 +258,7 @@ class Flow(Table):
     all_amounts: bool = False  # of a shop's orders: the default map has the amounts that 0.3.0 lacked
     keeps_json_text: bool = False  # a flow of its entity has schema = "whole"; see `kit/json_null.py`
     has_local_ids: bool = False  # its entity has ids = "local"
+    match_fields: list[str] = []  # its entity's `match`
     purpose: str = ""  # for which the system needs a person's consent
     restriction: Restriction | None = None
     schedule: str = ""  # a cron expression.  The flow polls and delivers only then; see `logs/runs.py`

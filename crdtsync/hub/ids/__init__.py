@@ -17,6 +17,7 @@ A shop has no pair table.  `commerce/orders/shop_ids.py` translates its ids.
 | `existing`   | pairs the rows that a database had before the hub, table by table    |
 | `digests`    | which fields are compared for that, and when two values are equal    |
 | `matching`   | the rules by which two rows are the same                             |
+| `apis`       | gives an API's connector the records with which to pair its own      |
 | `doubts`     | asks a person where those rules do not decide                        |
 | `reading`    | translates events                                                    |
 | `columns`    | reads and replaces single columns of packed events                   |

@@ -13,7 +13,7 @@ from crdtsync.hub.config.ids import IdColumns, holds_rows, id_columns
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.connectors.numbering import NumbersRows
 from crdtsync.hub.identity.checks import known_connector
-from crdtsync.hub.ids import origins
+from crdtsync.hub.ids import apis, origins
 from crdtsync.hub.ids.checks import obstacle
 from crdtsync.hub.ids.doubts import Doubts, Undecided
 from crdtsync.hub.ids.existing import Database, Pairing, Result, Task, ancestors_of, groups_of, possible_parents
@@ -111,6 +111,8 @@ class Tables:
                 raise lost(self._system, flow.resource)
             if self._has_rows_to_pair(table):
                 self._pair_existing_rows(flow.entity)
+            elif (reason := apis.why_table_is_late(self._config, self._store, flow)) and self._has_rows(flow.entity):
+                raise Unavailable(reason)
             else:
                 is_shared = self._system in self._origins(flow.entity).shared and not pairs.spelling.is_plain
                 shared = origins.shared_ids(self._store, table) if is_shared and not was_set_up else ()

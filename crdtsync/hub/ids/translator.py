@@ -15,7 +15,7 @@ from crdtsync.hub.connector import Connector, Event, Gap, Page, Range, Result, T
 from crdtsync.hub.connectors.sequences import WritesBesideSequences
 from crdtsync.hub.core.pages import chunks
 from crdtsync.hub.extension import RowMatcher
-from crdtsync.hub.ids import origins, restores
+from crdtsync.hub.ids import apis, origins, restores
 from crdtsync.hub.ids.loose import LooseReferences
 from crdtsync.hub.ids.pairs import Keys, Pairs
 from crdtsync.hub.ids.ranges.claims import own_ids
@@ -43,6 +43,7 @@ def connect(
     """A new instance of a system's connector, which reads and writes records under the hub's keys."""
     connector = connector_with_state(config, system, store)
     connector.term = current_term.get()
+    connector.existing_records = partial(apis.records_after_first_copies, config, store)
     if has_record is not None:
         connector.has_record = has_record
     if isinstance(connector, WritesBesideSequences):

@@ -37,10 +37,10 @@ class Pace:
         """Time for which the step has only waited."""
         self._began += seconds
 
-    def end_step(self, *, used_quota: bool) -> float:
-        """Returns the time of `Clock.monotonic` until which to rest."""
+    def end_step(self, *, used_quota: bool, page_pause: float | None = None) -> float:
+        """Returns the time of `Clock.monotonic` until which to rest.  See `Connector.page_pause`."""
         now = self._clock.monotonic()
         paid_at = self._budget.spend(self._began, self._clock.processor_time() - self._cpu)
         if used_quota:
-            return max(paid_at, now + PAGE_PAUSE)
+            return max(paid_at, now + (PAGE_PAUSE if page_pause is None else page_pause))
         return max(paid_at, self._began + (now - self._began) / SHARE)

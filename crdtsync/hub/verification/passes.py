@@ -68,7 +68,9 @@ class Pass:
             self.repairs.queue(key for key in sorted(self.repairs.refused_writes()) if is_worth_a_repair(note(key)))
 
     def _rest(self, *, asked_system: bool) -> Steps[None]:
-        return self._timing.rest(used_quota=asked_system and not self._job.connector.scans_cheaply)
+        connector = self._job.connector
+        used_quota = asked_system and not connector.scans_cheaply
+        return self._timing.rest(used_quota=used_quota, page_pause=connector.page_pause())
 
     def _begin_step(self, _asked_system: bool) -> None:
         self._delivered_at_step = self._timing.delivered_until()

@@ -33,9 +33,9 @@ class Timing:
         self._flow, self._delivery, self._rivals = flow, delivery, rivals
         self._polled_at = 0.0 if "poll" in source.workers else math.inf  # when the last poll that it asked for began
 
-    def rest(self, *, used_quota: bool) -> Steps[None]:
+    def rest(self, *, used_quota: bool, page_pause: float | None = None) -> Steps[None]:
         """Call it after each step."""
-        until = self._pace.end_step(used_quota=used_quota) if self._pace else 0
+        until = self._pace.end_step(used_quota=used_quota, page_pause=page_pause) if self._pace else 0
         yield 0
         yield from self._worker.yield_to_critical()
         self.go_on()

@@ -20,7 +20,6 @@ from crdtsync.hub.links.link import Link
 from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.store import state
-from crdtsync.hub.verification import budget
 from crdtsync.testing.connectors import NotApplicable, SinkContract, SourceContract, TwoWayContract
 from tests.hub.connectors.messaging import (
     RETRY_SOON,
@@ -283,12 +282,10 @@ def test_an_unlisted_record_is_deleted_only_if_the_listing_is_declared_complete(
     origin = PolledApi(api)
     origin.put("A", "Lamp", 1)
     origin.put("B", "Desk", 2)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(budget, "PAGE_PAUSE", 0)
-        node = hub(ENTITY + origin.toml + "\nverify_every = 0.1\n" + "complete = true" * complete).node
-        until(lambda: len(items(node)) == 2, SECONDS)
-        del origin.records["B"]
-        until(lambda: "B" not in items(node) or list(node.keys(state.OPEN_CONFLICTS)), SECONDS)
+    node = hub(ENTITY + origin.toml + "\nverify_every = 0.1\n" + "complete = true" * complete).node
+    until(lambda: len(items(node)) == 2, SECONDS)
+    del origin.records["B"]
+    until(lambda: "B" not in items(node) or list(node.keys(state.OPEN_CONFLICTS)), SECONDS)
     assert list(items(node)) == (["A"] if complete else ["A", "B"])
 
 

@@ -440,6 +440,31 @@ def test_the_cursor_has_the_apis_spelling(rest, connect, position, expected):
     assert (rest.requests[0].query["filter"], page.events[0].time) == (f'at>="{expected}"', 1_767_225_600)
 
 
+def test_a_counter_misses_no_change_on_a_page_that_was_already_read(rest, connect, monkeypatch):
+    versions, position, now = {1: 5, 2: 6}, None, 0
+
+    def answer(request):
+        id, after = int(request.query.get("page", 1)), int(request.query.get("after", 0))
+        if (id, now) == (2, 100):
+            versions.update({1: 7, 2: 8})
+        records = [{"id": id, "sku": f"S{id}", "version": str(versions[id])}] * (versions[id] > after)
+        return 200, {"data": records, "next": f"?page=2&after={after}" if id == 1 else None}, {}
+
+    rest.answer, seen = answer, []
+    monkeypatch.setattr("time.time", lambda: now)
+    connector = connect(file(rest, BY_SKU + 'counter_field = "version"\nsince_param = "after"'))
+    for now in (0, 100, 130, 200, 300):  # noqa: B007
+        pages = list(connector.poll(position))
+        position = pages[-1].position
+        seen.append([event.data["version"] for page in pages for event in page.events])
+    assert seen == [[], ["8"], ["7", "8"], ["7", "8"], []]
+
+
+@pytest.mark.parametrize(("system", "seconds"), [("", 0.25), ("requests_per_minute = 60", 2)])
+def test_verification_rests_as_long_as_the_budget_needs(rest, connect, system, seconds):
+    assert connect(file(rest, system=system)).page_pause() == seconds
+
+
 # -- the file
 
 
@@ -481,8 +506,9 @@ def test_the_examples_of_the_manual_are_valid(page):
     assert config.parse(text, environment={"CRM_TOKEN": "a token", "ERP_KEY": "a key"}).flows[-1].options.is_rest
 
 
-def test_check_warns_that_generated_ids_pair_no_existing_records(rest, connect):
+def test_check_warns_that_nothing_pairs_the_existing_records(rest, connect):
     rest.add(title="Lamp")
+    assert not connect(file(rest, "", LOCAL + 'match = "title"')).check()
     (problem,) = connect(file(rest, "", LOCAL)).check()
     assert (problem.key, problem.warning, "doubled" in problem.message) == ("key", True, True)
 

@@ -83,3 +83,11 @@ def test_a_webhook_brings_a_change_and_a_deletion_without_a_poll(hub, rest):
     url = f"http://{running.address}/hooks/outside/items"
     assert urllib3.request("POST", url, json={"ids": [1, 2]}, headers=headers).status == 200
     until(lambda: titles(running.node) == {"item:C": "Urn"}, SECONDS)
+
+
+def test_a_regular_verification_finds_a_deletion_behind_many_small_pages(hub, rest):
+    for number in range(60):
+        rest.add(sku=f"S{number}", title="Lamp")
+    running = ready(hub(file(rest, f"{BY_SKU}{TITLE}verify_every = 0.2", direction="in")))
+    del rest.items[60]
+    until(lambda: len(titles(running.node)) == 59, SECONDS)

@@ -6,6 +6,7 @@
 | `api`, `auth/`, `budget`        | sends one request, with the credentials and within the rate allowed |
 | `calls`                         | makes requests of the calls that a flow describes                   |
 | `poller`, `paging`, `records`   | read a listing page by page                                         |
+| `cursors`                       | remember how far the polls have read, as a time or a counter        |
 | `rest/`                         | reads and writes the single records of a REST resource              |
 | `receiver`, `gate`              | take webhooks                                                       |
 | `sender`                        | sends them                                                          |
@@ -14,7 +15,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -25,11 +25,13 @@ from crdtsync.hub.connector import Connector, Event, Page, Problem, Receipt, Req
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.http import checks
 from crdtsync.hub.connectors.http.api import Api
+from crdtsync.hub.connectors.http.cursors import cursor_of
 from crdtsync.hub.connectors.http.options import HttpOptions
 from crdtsync.hub.connectors.http.paging import Listed
 from crdtsync.hub.connectors.http.poller import Poller
 from crdtsync.hub.connectors.http.receiver import Receiver
 from crdtsync.hub.connectors.http.rest import hints, shape
+from crdtsync.hub.connectors.http.rest.existing import ExistingRecords
 from crdtsync.hub.connectors.http.rest.reader import Reader
 from crdtsync.hub.connectors.http.rest.resource import Resource
 from crdtsync.hub.connectors.http.rest.writer import Writer
@@ -38,6 +40,8 @@ from crdtsync.hub.connectors.http.settings import HttpSettings
 from crdtsync.hub.connectors.httpclient import without_secrets
 from crdtsync.hub.kit.identities import Identity
 from crdtsync.hub.spec import Flow, System
+
+PAGE_PAUSE_MIN = 0.25  # seconds
 
 
 class Http(Connector):
@@ -140,19 +144,21 @@ class Http(Connector):
         return hints.completed(events, readers)
 
     def poll(self, position: Any) -> Iterator[Page]:
-        """The position is {resource: time}.  It advances only after the last page, because pages come in any order."""
-        since = dict(position or {})
-        for resource, flow in self.polled.items():
-            started = time.time()
-            latest = since.get(resource, started)
-            if resource in since:
-                poller = self._poller(flow)
-                for page, _ in poller.pages(poller.url_since(latest)):
-                    events = self._events(flow, page)
-                    latest = max([latest, *(event.time or 0 for event in events if not event.error)])
-                    yield Page(events)
-            since[resource] = min(latest, started)  # a change during the pass may be on a page that was already read
-        yield Page([], since)
+        """The position has a cursor for each resource.  It advances at the end, because pages come in any order."""
+        stored = dict(position or {})
+        for flow in self.polled.values():
+            cursor = cursor_of(self._poller(flow), flow, stored)
+            for page in cursor.pages():
+                events = self._events(flow, page)
+                cursor.note(page, events)
+                yield Page(events)
+            stored[cursor.name] = cursor.position()
+        yield Page([], stored)
+
+    def page_pause(self) -> float:
+        """Verification takes at most half of the budget.  Without one, the API can slow it down with 429."""
+        per_minute = self.settings.requests_per_minute
+        return max(PAGE_PAUSE_MIN, 2 * 60 / per_minute if per_minute else 0)
 
     def lists_records(self, flow: Flow) -> bool:
         if not (flow.inbound and flow.options.path):
@@ -191,10 +197,16 @@ class Http(Connector):
         return self._pollers[flow.name]
 
     def _reader(self, flow: Flow) -> Reader:
+        """Raises Unavailable until the existing records are paired, since reading would give them new keys."""
         if flow.name not in self._readers:
-            resource = Resource(self.client, self._poller(flow), flow)
-            self._readers[flow.name] = Reader(resource, self.flows, self.stored_notes)
+            for each in shape.with_ancestors(flow, self.flows):
+                if self.existing_records and each.has_local_ids and shape.has_generated_key(each):
+                    ExistingRecords(self._new_reader(each), self.flows, self.stored_notes, self.existing_records).pair()
+            self._readers[flow.name] = self._new_reader(flow)
         return self._readers[flow.name]
+
+    def _new_reader(self, flow: Flow) -> Reader:
+        return Reader(Resource(self.client, self._poller(flow), flow), self.flows, self.stored_notes)
 
     def _events(self, flow: Flow, page: Listed) -> list[Event]:
         return self._reader(flow).events(page) if flow.options.is_rest else self._poller(flow).events(page)

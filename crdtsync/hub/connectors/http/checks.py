@@ -34,18 +34,25 @@ def first_page(poller: Poller, flow: Flow) -> tuple[list[Problem], str]:
     if not page.records:
         message = "lists no records. If it has some, check the credentials: some APIs answer a bad token like this"
         found += [Problem(str(poller.failure(message)), flow, "path", warning=True)] * flow.inbound
-    elif flow.inbound and flow.outbound and shape.has_generated_key(flow):
+    elif flow.inbound and flow.outbound and _cannot_pair(flow):
         message = (
-            "With generated ids, a record that both sides have before the first start is copied to each, and so "
-            "doubled. Unless one side was empty then, choose a `key` that both have."
+            "If other systems have records too, the first start waits, since those that both have would be doubled. "
+            f"Set `match` in [entities.{flow.entity}] to the fields that identify one, or shares_records = false here."
         )
         found.append(Problem(message, flow, "key", warning=True))
     return [*found, *_missing_fields(flow, records)], _description(page, bool(following), records)
 
 
+def _cannot_pair(flow: Flow) -> bool:
+    return (
+        shape.has_generated_key(flow) and flow.options.shares_records and not (flow.match_fields or flow.options.unique)
+    )
+
+
 def _missing_fields(flow: Flow, records: list[dict[str, Any]]) -> Iterator[Problem]:
     options = flow.options
     needed = [("key", path) for path in flow.key_paths if not flow.each] + [("updated_field", options.updated_field)]
+    needed += [("counter_field", options.counter_field)]
     needed += [("id_field", options.id_field), ("unique", options.unique)] if options.is_rest else []
     for key, expression in needed if records else ():
         if expression and all(search(expression, record) is None for record in records):

@@ -19,7 +19,7 @@ NOT_FILTERS = SIZES | {"sort", "order", "orderby", "ordering", "fields", "expand
 FIRST_PAGES = {"page": ("0", "1"), "offset": ("0",)}
 REST_KEYS = (
     *("id_field", "accepts_ids", "unique", "idempotency_header", "record", "wrap", "partial", "decimals"),
-    *("read", "find", "create", "update", "delete", "webhook_id"),
+    *("read", "find", "create", "update", "delete", "webhook_id", "shares_records"),
 )
 
 
@@ -38,7 +38,7 @@ class Calls(NamedTuple):
 
 
 class HttpOptions(Table, kw_only=True):
-    later_keys = ("complete", "list", "query", "has_more", "since_value", "api_time_zone", *REST_KEYS)
+    later_keys = ("complete", "list", "query", "has_more", "since_value", "api_time_zone", "counter_field", *REST_KEYS)
 
     path: Annotated[str, about("Appended to `url`, and may have a query. It turns on polling for an inbound flow.")] = (
         ""
@@ -74,6 +74,9 @@ class HttpOptions(Table, kw_only=True):
     ] = "@"
     since_param: Annotated[
         str, about("Polling: the query parameter that selects changed records. Without it, each poll reads everything.")
+    ] = ""
+    counter_field: Annotated[
+        str, about("Polling: a record's [number of change](#counters), if `since_param` takes that instead of a time.")
     ] = ""
     since_format: Annotated[
         str,
@@ -129,6 +132,9 @@ class HttpOptions(Table, kw_only=True):
     unique: Annotated[
         str, about("REST: with [generated ids](#ids), a field by which the hub can look up what it has created.")
     ] = ""
+    shares_records: Annotated[
+        bool, about("REST: `false` says that at the [first start](#existing-records), the hub has none of its records.")
+    ] = True
     idempotency_header: Annotated[
         str, about('REST: the header by which the API recognises a repeated creation, such as `"Idempotency-Key"`.')
     ] = ""
@@ -167,7 +173,15 @@ class HttpOptions(Table, kw_only=True):
         return any(plain_name(name) not in NOT_FILTERS for name, _ in set(query) - paging)
 
     def __post_init__(self) -> None:
-        paths = (self.updated_field, self.records, self.next, self.has_more, self.record, self.webhook_id)
+        paths = (
+            self.updated_field,
+            self.counter_field,
+            self.records,
+            self.next,
+            self.has_more,
+            self.record,
+            self.webhook_id,
+        )
         for expression in filter(None, paths):
             expressions.getter(expression)
         if self.deleted_when:
@@ -180,8 +194,12 @@ class HttpOptions(Table, kw_only=True):
         self._check_rest()
 
     def _check_times(self) -> None:
-        if self.since_param and not self.updated_field:
-            raise ValueError("`since_param` needs `updated_field`, the field that holds a record's time of change")
+        if self.since_param and not (self.updated_field or self.counter_field):
+            raise ValueError(
+                "`since_param` needs `updated_field`, the field with a record's time of change, or `counter_field`"
+            )
+        if self.counter_field and not self.since_param:
+            raise ValueError("`counter_field` needs `since_param`, the name of the query parameter")
         if self.since_format not in ("iso", "seconds", "milliseconds") and "%" not in self.since_format:
             raise ValueError('`since_format` must be "iso", "seconds", "milliseconds" or a pattern like "%Y-%m-%d"')
         if self.since_value and not self.since_param:

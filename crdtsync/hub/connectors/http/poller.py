@@ -47,13 +47,19 @@ class Poller:
             target += ("&" if "?" in target else "?") + query
         return self._settings.url_of(target)
 
+    def url_after(self, counter: int | None) -> str:
+        return self.url if counter is None else self._url_with_since(str(counter))
+
     def url_since(self, moment: float) -> str:
         options, seconds = self._options, max(math.floor(moment - self._options.overlap), 0)
         if not options.since_param:
             return self.url
         iso = datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         forms = {"iso": iso, "seconds": str(seconds), "milliseconds": str(seconds * 1000)}
-        since = forms.get(options.since_format) or self._local_time(seconds)
+        return self._url_with_since(forms.get(options.since_format) or self._local_time(seconds))
+
+    def _url_with_since(self, since: str) -> str:
+        options = self._options
         return with_parameter(self.url, options.since_param, fill(options.since_value or "{since}", {"since": since}))
 
     def _local_time(self, seconds: int) -> str:
@@ -121,7 +127,9 @@ class Poller:
         if content is None:
             return self._api.request(method, url, headers={"accept": JSON})
         numbers = {self.paging.parameter: self.paging.is_numbered}
-        numbers[self._options.since_param] = self._options.since_format.endswith("seconds")
+        numbers[self._options.since_param] = (
+            bool(self._options.counter_field) or "seconds" in self._options.since_format
+        )
         for name, is_number in numbers.items():
             if name and (value := parameter_of(url, name)) is not None:
                 content = content | {name: int(value) if is_number and value.isdecimal() else value}

@@ -15,7 +15,7 @@ from crdtsync.hub.config.routes import Route
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.gate.addresses import note_addresses
 from crdtsync.hub.identity.checks import doubt
-from crdtsync.hub.ids import doubts
+from crdtsync.hub.ids import apis, doubts
 from crdtsync.hub.ids.origins import store_origins
 from crdtsync.hub.ids.ranges.preview import Preview
 from crdtsync.hub.merge import flow_conflicts
@@ -160,7 +160,8 @@ class Planner:
 
     def _read(self, routes: list[Route]) -> None:
         sides = [side for side in sides_of(routes) if side.flow.inbound]
-        for side in sorted(sides, key=lambda side: not side.route.traits.is_read_first):  # as backfills do
+        sides.sort(key=lambda side: not side.route.traits.is_read_first)  # as backfills do
+        for side in sorted(sides, key=lambda side: apis.is_api(self._config, side.flow)):
             if self._is_planned(side.route):
                 with self._reporting(side.flow.system, side.flow.name):
                     connector = self._systems[side.flow.system]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from crdtsync.hub.config.checks import connector_with_state
@@ -12,6 +13,7 @@ from crdtsync.hub.config.ids import holds_rows, id_columns
 from crdtsync.hub.config.routes import Route
 from crdtsync.hub.connector import Connector, Event, Page, Write
 from crdtsync.hub.connectors import sql
+from crdtsync.hub.ids import apis
 from crdtsync.hub.ids.reading import Reader
 from crdtsync.hub.kit.whole_rows import WholeRow
 from crdtsync.hub.operations.plan import kinds
@@ -85,6 +87,7 @@ class Systems:
         if name not in self._connectors:
             config, store = self._config, self._store
             inner, columns = connector_with_state(config, name, store), id_columns(config, name)
+            inner.existing_records = partial(apis.records_of, config, store)  # a plan reads the APIs last
             tables = PlannedTables(config, store, inner, self._tables_of) if columns else None
             translated = {flow.name for flow in inner.flows if flow.resource in columns and holds_rows(config, flow)}
             self._connectors[name] = ReadOnly(inner, tables, translated, self._new_tables[name])

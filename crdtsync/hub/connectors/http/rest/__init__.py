@@ -8,6 +8,7 @@ An event's `ref` and alias are the API's own id of the record, as text.
 | `resource`  | the requests about one record, and when a 404 is believed                |
 | `finder`    | looks a record up by its key or another unique field                     |
 | `pairs`     | translates between the hub's keys and ids that the API generates         |
+| `existing`  | pairs the records that both have at the first start                      |
 | `creations` | remembers a creation until its answer is stored, so that none is doubled |
 | `reader`    | makes events of listings and single reads                                |
 | `hints`     | turns a webhook into a read                                              |

@@ -34,6 +34,23 @@ def unique_fields(flow: Flow) -> list[str]:
     return [flow.options.unique] * bool(flow.options.unique) if has_generated_key(flow) else flow.key_paths
 
 
+def path_of(flow: Flow, field: str) -> str:
+    """Where the API has a field of the entity.  Empty if the flow leaves it out."""
+    return flow.map.get(field, "" if flow.map else f'"{field}"')
+
+
+def match_paths(flow: Flow) -> dict[str, str]:
+    """By field."""
+    return {field: path_of(flow, field) for field in flow.match_fields}
+
+
+def unique_path(flow: Flow) -> dict[str, str]:
+    """Like `match_paths`, for the field that the API has as `unique`."""
+    unique = flow.options.unique
+    field = next((field for field, path in flow.map.items() if path == unique), unique)
+    return {field: unique} if unique else {}
+
+
 def is_read(flow: Flow, flows: Sequence[Flow]) -> bool:
     return any(each.inbound and (each.entity, each.link) == (flow.entity, flow.link) for each in flows)
 
@@ -42,8 +59,23 @@ def references(flow: Flow, flows: Sequence[Flow]) -> Iterator[tuple[str, Flow]]:
     """(expression, the parent's flow) for each field that holds an id which has to be translated."""
     parents = {each.entity: each for each in flows if is_paired(each)}
     for field, entity in flow.foreign_keys.items():
-        if entity in parents and (expression := flow.map.get(field, "" if flow.map else f'"{field}"')):
+        if entity in parents and (expression := path_of(flow, field)):
             yield expression, parents[entity]
+
+
+def with_ancestors(flow: Flow, flows: Sequence[Flow]) -> list[Flow]:
+    """The flow, after those to whose records it refers, directly or not."""
+    seen, ordered = set[str](), list[Flow]()
+
+    def visit(each: Flow) -> None:
+        if each.name not in seen:
+            seen.add(each.name)
+            for _, parent in references(each, flows):
+                visit(parent)
+            ordered.append(each)
+
+    visit(flow)
+    return ordered
 
 
 def problems(flow: Flow, flows: Sequence[Flow]) -> Iterator[Problem]:
@@ -65,6 +97,12 @@ def problems(flow: Flow, flows: Sequence[Flow]) -> Iterator[Problem]:
         yield Problem(message, flow, "key")
     if options.unique and flow.map and options.unique not in flow.map.values():
         yield Problem("`unique` must be a field of the API that the flow's `map` writes.", flow, "unique")
+    unmapped = [field for field, path in match_paths(flow).items() if not path]
+    if unmapped and has_generated_key(flow) and options.shares_records:
+        message = (
+            f"`match` names {unmapped[0]!r}, which this flow lacks. Add it to `map`, or set shares_records = false."
+        )
+        yield Problem(message, flow, "map")
     if any(expressions.plain_path(expression) is None for expression, _ in references(flow, flows)):
         yield Problem("A field that holds a local id is translated only at a plain path. Name one.", flow, "map")
     if flow.outbound and any(each.inbound and each.link == flow.link and each.options != options for each in flows):

@@ -1,0 +1,143 @@
+"""A REST API beside a database, as the guide describes it: existing records, `hub plan`, types and schedules."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+import crdtsync.hub
+from crdtsync.errors import ConfigError
+from crdtsync.hub.operations.plan import plan
+from crdtsync.hub.store import state
+from tests.hub.connectors.messaging import RETRY_SOON
+from tests.hub.connectors.rest_api import rest  # noqa: F401
+from tests.hub.contract import SECONDS
+from tests.hub.helpers import ready, rows
+from tests.system.integration.waiting import until
+
+# ruff: noqa: F811
+
+MATCH = 'match = "email"'
+NAMES = 'map = { email = "mail", name = "name" }\n'
+
+
+class Shop:
+    """A database with the customers Ann and Bob, beside an API that has Cy and Ann."""
+
+    def __init__(self, folder, rest):
+        self.folder, self.rest = folder, rest
+        self.run("CREATE TABLE customers (id INTEGER PRIMARY KEY, email TEXT, name TEXT)")
+        self.run("INSERT INTO customers VALUES (1, 'ann@x', 'Ann'), (2, 'bob@x', 'Bob')")
+        rest.add(mail="cy@x", name="Cy")
+        rest.add(mail="ann@x", name="Ann")
+
+    def run(self, sql):
+        with closing(sqlite3.connect(self.folder / "shop.db", timeout=SECONDS, isolation_level=None)) as db:
+            return db.execute(sql).fetchall()
+
+    def flow(self, entity="customer", more=""):
+        return f'[[flows]]\nsystem = "shop"\nentity = "{entity}"\ndirection = "both"\nresource = "{entity}s"\n{more}\n'
+
+    def api_flow(self, entity="customer", path="items", direction="both", more=NAMES):
+        return (
+            f'[[flows]]\nsystem = "crm"\nentity = "{entity}"\ndirection = "{direction}"\nformat = "rest"\n'
+            f'path = "{path}"\n{RETRY_SOON}\n{more}\n'
+        )
+
+    def file(self, entity="", options="", direction="both", more=None):
+        """The API comes first, which must not matter."""
+        return (
+            f'[entities.customer]\nids = "local"\n{entity}\n[systems.shop]\ntype = "sqlite"\npath = "shop.db"\n'
+            f'[systems.crm]\ntype = "http"\nurl = "{self.rest.url}"\npoll_interval = "50ms"\n'
+            f"{self.api_flow(direction=direction, more=NAMES + options)}{self.flow() if more is None else more}"
+        )
+
+    def plan(self, text):
+        return plan(crdtsync.hub.parse(text, self.folder / "hub.toml"))
+
+    def names(self):
+        """In the database, and in the API."""
+        in_api = sorted(each["name"] for each in self.rest.items.copy().values())
+        return [name for (name,) in self.run("SELECT name FROM customers ORDER BY 1")], in_api
+
+
+@pytest.fixture
+def shop(tmp_path, rest):
+    return Shop(tmp_path, rest)
+
+
+def creations(planned):
+    assert not errors(planned)
+    effects = [each for each in planned["effects"] if each["action"] == "create"]
+    return {name: sum(each["rows"] for each in effects if each["system"] == name) for name in ("shop", "crm")}
+
+
+def errors(planned):
+    return " ".join(error for system in planned["systems"] for error in system["errors"])
+
+
+@pytest.mark.parametrize(("entity", "options"), [(MATCH, ""), ("", 'unique = "mail"')])
+def test_a_plan_pairs_the_records_that_both_have_and_writes_nothing(shop, entity, options):
+    assert creations(shop.plan(shop.file(entity, options))) == {"shop": 1, "crm": 1}
+    assert {each.method for each in shop.rest.requests} == {"GET"}
+
+
+def test_an_empty_or_repeated_value_pairs_nothing(shop):
+    shop.run("INSERT INTO customers VALUES (3, '', 'Di'), (4, NULL, 'Ed')")
+    for mail in ("bob@x", "bob@x", "", None):
+        shop.rest.add(mail=mail, name="Other")
+    assert creations(shop.plan(shop.file(MATCH))) == {"shop": 5, "crm": 3}
+
+
+def test_a_first_start_that_could_double_records_asks(shop):
+    assert "Set `match`" in errors(shop.plan(shop.file()))
+    assert creations(shop.plan(shop.file(options="shares_records = false"))) == {"shop": 2, "crm": 2}
+    assert "no record with `email`" in errors(shop.plan(shop.file(MATCH).replace('"mail"', '"email"')))
+    shop.run("DELETE FROM customers")
+    assert creations(shop.plan(shop.file())) == {"shop": 2, "crm": 0}
+
+
+def test_match_needs_a_field_that_the_flow_has(shop):
+    with pytest.raises(ConfigError, match="`match` names 'phone'"):
+        shop.plan(shop.file('match = "phone"'))
+
+
+def test_a_reference_in_match_is_compared_by_its_record(shop):
+    shop.run("CREATE TABLE notes (id INTEGER PRIMARY KEY, customer INTEGER REFERENCES customers, text TEXT)")
+    shop.run("INSERT INTO notes VALUES (1, 1, 'Call'), (2, 1, 'Write')")
+    for customer, text in ((2, "Call"), (2, "Write"), (1, "Call")):
+        shop.rest.add("notes", customer=customer, text=text)
+    notes = '[entities.note]\nids = "local"\nmatch = ["customer", "text"]\nforeign_keys = { customer = "customer" }\n'
+    notes += shop.flow("note") + shop.api_flow("note", "notes", more='map = { customer = "customer", text = "text" }')
+    assert creations(shop.plan(notes + shop.file(MATCH))) == {"shop": 2, "crm": 1}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("direction", ["both", "in", "out"])
+def test_the_records_that_both_have_are_one_from_the_first_start(hub, shop, direction):
+    text, everybody = shop.file(MATCH, direction=direction), ["Ann", "Bob", "Cy"]
+    running = ready(hub(text))
+    expected = (["Ann", "Bob"] if direction == "out" else everybody, ["Ann", "Cy"] if direction == "in" else everybody)
+    until(lambda: shop.names() == expected, SECONDS)
+    running.stop()
+    running = ready(hub(text))
+    if direction == "in":
+        shop.rest.edit(2, mail="anna@x", name="Anna")
+    else:
+        shop.run("UPDATE customers SET email = 'anna@x', name = 'Anna' WHERE id = 1")
+    until(lambda: shop.names() == tuple(["Anna", *names[1:]] for names in expected), SECONDS)
+    assert not rows(running, state.DEAD_LETTERS)
+
+
+@pytest.mark.long
+def test_a_database_that_joins_later_does_not_double_the_records_of_the_api(hub, shop):
+    running = ready(hub(shop.file(MATCH, more="")))
+    running.stop()
+    config = crdtsync.hub.parse(shop.file(MATCH), shop.folder / "hub.toml")
+    assert "would be doubled" in errors(plan(config, running.node))
+
+
+def test_an_entity_from_init_does_not_silently_limit_the_fields_of_the_api(shop):
+    text = shop.file(MATCH + '\nfields.credit = { type = "decimal" }', more=shop.flow(more="all_columns = true"))
+    with pytest.raises(ConfigError, match="only `credit`"):
+        shop.plan(text.replace(NAMES, ""))
