@@ -21,6 +21,7 @@ from crdtsync.hub.config import keyless, shorthands, stock
 from crdtsync.hub.config.additions import merge
 from crdtsync.hub.config.checks import problems
 from crdtsync.hub.config.flow_groups import DATABASES, EVERY_ENTITY, expand_flows
+from crdtsync.hub.config.ids import match_fields
 from crdtsync.hub.config.toml_lines import deepest_line, key_lines, string_lines
 from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
@@ -54,6 +55,7 @@ FILLED_IN = (
     "foreign_keys",
     "keeps_json_text",
     "has_local_ids",
+    "match_fields",
     "own_keys",
     "restriction",
 )
@@ -313,7 +315,7 @@ class _Reader:
         flow, options = self.split(self.with_defaults(table), Flow, self.connectors[table["system"]].Options, keys)
         entity = self.config.entities[flow.entity]
         flow.options, flow.fields, flow.foreign_keys = options, entity.fields, entity.foreign_keys
-        flow.has_local_ids = entity.ids == "local"
+        flow.has_local_ids, flow.match_fields = entity.ids == "local", match_fields(entity)
         keyless.spell_out(self.config, flow)
         if flow.sells is not None and not flow.sells.field:
             flow.sells.field = stock.only_ledger(entity.fields)
