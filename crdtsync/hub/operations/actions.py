@@ -17,6 +17,7 @@ from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record, partition_state, partitions_with
 from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import REDELIVERIES, backfill_progress, heartbeats, runner_of
+from crdtsync.hub.operations.why import computed_from
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
@@ -25,6 +26,9 @@ from crdtsync.hub.store.pii import Cipher
 from crdtsync.hub.store.state import State
 
 NO_VALUE: Any = object()
+DERIVED = (
+    "It is computed again, but histories and old files keep its earlier values. Forget its records of this person."
+)
 NO_BACKFILL = "There is nothing to backfill: "
 REFUSAL = "The resolution by "  # how the hub's reason for refusing a value starts
 
@@ -204,8 +208,9 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
     """Erase a record in the store, the views and every target, and keep its key from coming back.
 
     Returns place, flow, status and detail for the store and each flow, after up to `wait` seconds.  The status is
-    `erased`, `pending`, `failed`, or `manual` for a system or a row that the hub does not write to.  A key that the
-    hub has never seen is refused unless `unknown` is set, because a mistyped key would be blocked for good.
+    `erased`, `pending`, `failed`, or `manual` for a derived entity, and for a system or a row that the hub does not
+    write to.  A key that the hub has never seen is refused unless `unknown` is set, because a mistyped key would be
+    blocked for good.
     """
     hub, deadline = describe(store), store.clock.monotonic() + wait
     if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
@@ -240,6 +245,10 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
         own | {"detail": "The record, its sync state, conflicts, dead letters and event payloads."},
         *targets(),
         *(_place(flow, "manual", "The hub only reads this system. Erase the record there.") for flow in read),
+        *(
+            {"place": name, "flow": "", "status": "manual", "detail": DERIVED}
+            for name in computed_from(store, hub, entity)
+        ),
     ]
 
 

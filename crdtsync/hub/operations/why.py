@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from crdtsync import errors
 from crdtsync.hub.commerce.stock.accounts import stored_accounts
@@ -16,6 +17,7 @@ from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import Row, instant, is_key, shown
+from crdtsync.hub.privacy.lineage import closure
 from crdtsync.hub.records.ledger_reads import LONG_AGO
 from crdtsync.hub.records.merged import Merged, doubt_name
 from crdtsync.hub.records.record import Record
@@ -24,6 +26,9 @@ from crdtsync.hub.spec import QUERY, STORE, Field, location_field
 from crdtsync.hub.store import state
 from crdtsync.hub.store.state import LinkInfo, State
 from crdtsync.query.descriptions import NAMES
+
+if TYPE_CHECKING:
+    from crdtsync.query.views.definition import Definition
 
 KEYS_SHOWN = 20
 
@@ -112,6 +117,17 @@ def locate(work: Work, hub: Description, name: str) -> Record:
     return found[0]
 
 
+def _definition(store: State, hub: Description, entity: str) -> Definition:
+    names = {name: name for name in (*hub.entities, *hub.partitions)} | store.rows.get(NAMES, {})
+    return definition_with(hub.entities[entity], names, [*hub.flows, *hub.partitioned_flows])
+
+
+def computed_from(store: State, hub: Description, entity: str) -> list[str]:
+    """The derived entities whose queries read this one, also through others."""
+    sources = {name: _definition(store, hub, name).tables for name, each in hub.entities.items() if each.sql}
+    return closure(entity, lambda source: (name for name, tables in sources.items() if source in tables))[1:]
+
+
 def derived_from(store: State, hub: Description, entity: str, key: str) -> list[Row]:
     """For each place at which the query names a table: `entity`, the first `keys`, whether there are `more`, `error`.
 
@@ -119,8 +135,7 @@ def derived_from(store: State, hub: Description, entity: str, key: str) -> list[
     query covers one bucket, so it cannot follow a join through an entity with partitions, and only the hub has the
     results of a query's earlier stages.
     """
-    names = {name: name for name in (*hub.entities, *hub.partitions)} | store.rows.get(NAMES, {})
-    definition, found = definition_with(hub.entities[entity], names, [*hub.flows, *hub.partitioned_flows]), []
+    definition, found = _definition(store, hub, entity), []
     parts = definition.partition_parts(key)
     uses = (use for stage in reversed(definition.stages) for use in stage.uses if use.table in definition.tables)
     for use in uses if parts else ():

@@ -139,6 +139,16 @@ def test_an_erasure_between_runs_brings_no_row_before_its_parent(database):
     database.delivers(1, 2)
 
 
+@pytest.mark.long
+def test_an_erasure_names_the_derived_entities_that_it_does_not_reach(lake):
+    lake.begin(
+        RULES | {"end": SALES + '[entities.large]\nkey = "country"\nsql = "select country from sales where total > 3"'}
+    )
+    places = actions.forget(lake.store, "customer", "3", wait=10)
+    assert [place["place"] for place in places if place["status"] == "manual"] == ["erp", "sales", "large"]
+    assert "earlier values" in places[-1]["detail"]
+
+
 def test_a_backfill_of_a_database_runs_it_now(database):
     database.begin({"flow": NIGHTLY})
     database.change("INSERT INTO invoice VALUES (11, 'Mill Lane', 1, 1)", "INSERT INTO line VALUES (110, 11)")
