@@ -16,7 +16,7 @@ from crdtsync.query import functions, personal, relations, types, values
 from crdtsync.query.decimals import Cell
 from crdtsync.query.expressions import ExpressionCompiler, Heading
 from crdtsync.query.operators import extracted, joined
-from crdtsync.query.scopes import Columns, Compiled, Relation, Scope, named
+from crdtsync.query.scopes import Columns, Compiled, Dependency, Relation, Scope, named
 from crdtsync.query.syntax import (
     Call,
     Collate,
@@ -25,14 +25,18 @@ from crdtsync.query.syntax import (
     Core,
     Expression,
     Literal,
+    Operation,
     Ordering,
     Output,
+    Parameter,
     Select,
     Source,
     Star,
     Statement,
     TableName,
     Values,
+    conjuncts,
+    mentions,
 )
 from crdtsync.query.tables import KEY, Table
 from crdtsync.query.tokens import error_at
@@ -127,12 +131,20 @@ class _Part:
 
 
 @dataclass
+class _Origin:
+    """What a query that reads a subquery knows of its columns."""
+
+    starred: list[Relation] = field(default_factory=list)  # the tables of records that its `*` stands for
+    determined: dict[int, set[int]] = field(default_factory=dict)  # by a column's position, those that follow from it
+
+
+@dataclass
 class _Common:
     """A compiled table of a `with` clause."""
 
     name: str
     heading: Heading
-    starred: list[Relation] = field(default_factory=list)
+    origin: _Origin = field(default_factory=_Origin)
     buffers: int = 0  # SQLite may run it again for each use
 
 
@@ -150,6 +162,7 @@ class _Compiler(ExpressionCompiler):
         self._tables, self._named = tables, statement.names
         self._common: dict[CommonTable, _Common] = {}
         self._numbers = count(1)
+        self._has_masks = any(personal.is_masked(of) for table in tables.values() for _, _, of in table.columns())
 
     def column(self, node: Column, scope: Scope) -> Compiled:
         # A query that names `_key` may date from when keys had no columns, which must not hide the names that it means.
@@ -158,14 +171,18 @@ class _Compiler(ExpressionCompiler):
         self.operators.needs_wide = self.operators.needs_wide or Kind.WIDE in found.type.kinds
         return found
 
+    def shown(self, node: Expression, scope: Scope) -> Compiled:
+        if KEY in self._named and scope.outer and not scope.is_about_key and _is_about_key(node):
+            scope = replace(scope, is_about_key=True)
+        return super().shown(node, scope)
+
     # -- queries
 
     def select(self, select: Select, outer: Scope | None) -> tuple[str, Heading]:
         sql, heading, _ = self._query(select, outer)
         return sql, heading
 
-    def _query(self, select: Select, outer: Scope | None) -> tuple[str, Heading, list[Relation]]:
-        """Like `select`. Also return the tables of records that its `*` stands for."""
+    def _query(self, select: Select, outer: Scope | None) -> tuple[str, Heading, _Origin]:
         common = [self._common_table(each, outer) for each in select.common]
         parts = [self._part(each, outer) for each in select.parts]
         words = [WITH, ", ".join(common), parts[0].sql] if common else [parts[0].sql]
@@ -174,7 +191,9 @@ class _Compiler(ExpressionCompiler):
                 problem = f"`*` stands for different fields on the two sides of `{operator}`"
                 raise self.error(node.at, problem, "Name the columns.")
             if len(part.outputs) != len(parts[0].outputs):
-                raise self.error(node.at, f"The two sides of `{operator}` have different numbers of columns")
+                problem = f"The two sides of `{operator}` have different numbers of columns"
+                has_star = part.starred or parts[0].starred
+                raise self.error(node.at, problem, f"`*` includes {KEY}, so name the columns." if has_star else "")
             words += [operator, part.sql]
         compared = max((at + 2 for at, each in enumerate(select.operators) if each != "union all"), default=0)
         for node, part in zip(select.parts[:compared], parts, strict=False):
@@ -190,15 +209,18 @@ class _Compiler(ExpressionCompiler):
             words += ["limit", self.expression(select.limit, Scope()).sql]
         if select.offset is not None:
             words += ["offset", self.expression(select.offset, Scope()).sql]
-        return " ".join(words), heading, parts[0].starred
+        origin = _Origin(parts[0].starred)
+        if self._has_masks and len(parts) == 1:
+            origin.determined = personal.determined_outputs([value for _, value in parts[0].outputs], parts[0].scope)
+        return " ".join(words), heading, origin
 
     def _common_table(self, table: CommonTable, outer: Scope | None) -> str:
         common = self._common[table] = _Common(f"w{next(self._numbers)}", [])
         self.names[common.name] = table.name
         before = self.buffers
         first_part = replace(table.select, parts=table.select.parts[:1], operators=[], order=[])
-        sql, heading, starred = self._query(first_part if table.recursive else table.select, outer)
-        common.starred = [] if table.columns else starred
+        sql, heading, origin = self._query(first_part if table.recursive else table.select, outer)
+        common.origin = _Origin([] if table.columns else origin.starred, {} if table.recursive else origin.determined)
         if table.columns and len(table.columns) != len(heading):
             raise self.error(table.at, f"{table.name} has {len(table.columns)} names for {len(heading)} columns")
         while table.recursive:  # until its own rows bring in no further kinds of values
@@ -229,6 +251,8 @@ class _Compiler(ExpressionCompiler):
         each_row = replace(scope, before_grouping=True)
         if node.where is not None:
             words += ["where", self.condition(node.where, each_row)]
+            for pair in self._equalities(node.where, each_row):
+                personal.note_equality(*pair, scope)
         if node.group:
             terms = [self._grouping(each, outputs, each_row) for each in node.group]
             self._check_distinct(node.group[0].at, [value for _, value in terms], scope)
@@ -298,6 +322,13 @@ class _Compiler(ExpressionCompiler):
         if any(personal.is_masked(term.type) for term in terms) and not personal.tells_rows_apart(terms, scope):
             raise self.error(at, personal.PROBLEM, personal.HINT)
 
+    def _equalities(self, condition: Expression, scope: Scope) -> list[tuple[Compiled, Compiled]]:
+        """Return the values that are equal wherever a condition holds, if the query has personal data to group by."""
+        tests = conjuncts(condition) if self._has_masks else []
+        pairs = [each.operands for each in tests if isinstance(each, Operation) and each.operator == "="]
+        plain = [pair for pair in pairs if all(isinstance(side, Column | Literal | Parameter) for side in pair)]
+        return [(self.shown(left, scope), self.shown(right, scope)) for left, right in plain]
+
     def _ordering(self, ordering: Ordering, parts: list[_Part], heading: Heading) -> str:
         node, suffix = ordering.expression, ordering.direction
         if isinstance(node, Collate) and node.collation in functions.COLLATIONS:
@@ -337,6 +368,8 @@ class _Compiler(ExpressionCompiler):
         scope.columns = scope.columns + [each for each in relation.columns if each[0].lower() not in hidden]
         if source.on is not None:
             tests.append(self.condition(source.on, scope))
+            for pair in self._equalities(source.on, scope):
+                personal.note_equality(*pair, scope, source.join, relation)
         return f"{source.join} {sql} as {alias}" + (f" on {' and '.join(tests)}" if tests else "")
 
     def _natural(self, shared: list[str], relation: Relation, scope: Scope) -> list[str]:
@@ -358,6 +391,8 @@ class _Compiler(ExpressionCompiler):
         left = self.column(column, replace(scope, outer=None))
         right = self.column(column, Scope(None, [relation], relation.columns))
         self.check_clear(column.at, types.union([left.type, right.type]))
+        if self._has_masks:
+            personal.note_equality(left, right, scope, source.join, relation)
         if source.join.startswith(("right", "full")):
             merged = Compiled(f"coalesce({left.sql}, {right.sql})", types.union([left.type, right.type]))
             scope.columns = [(name, merged if value is left else value) for name, value in scope.columns]
@@ -374,12 +409,16 @@ class _Compiler(ExpressionCompiler):
         if isinstance(node, CommonTable):
             common = self._common[node]
             self.buffers += common.buffers
-            sql, heading, starred = common.name, common.heading, common.starred
+            sql, heading, origin = common.name, common.heading, common.origin
         else:
-            sql, heading, starred = self._query(node, scope.outer)
+            sql, heading, origin = self._query(node, scope.outer)
             sql = f"({sql})"
         columns = [(name, Compiled(f"{alias}.c{at}", its_type)) for at, (name, its_type) in enumerate(heading)]
-        return sql, Relation(source.alias, columns, starred=starred)
+        dependencies = [
+            Dependency({f"{alias}.c{given}"}, {f"{alias}.c{at}" for at in following})
+            for given, following in origin.determined.items()
+        ]
+        return sql, Relation(source.alias, columns, starred=origin.starred, dependencies=dependencies)
 
     def _table_function(self, call: Call, name: str, alias: str, scope: Scope) -> tuple[str, Relation]:
         if call.name not in functions.TABLE_FUNCTIONS or not 1 <= len(call.arguments) <= 2:
@@ -393,6 +432,13 @@ class _Compiler(ExpressionCompiler):
         columns += [(each, Compiled(f"{alias}.{each}", types.INT)) for each in ("id", "parent")]
         columns += [(each, Compiled(f"{alias}.{each}", types.TEXT)) for each in ("type", "fullkey", "path")]
         return f"{call.name}({joined(arguments)})", Relation(name, columns)
+
+
+def _is_about_key(node: Expression) -> bool:
+    """Return whether an expression takes `_key` together with its other operands, and does not just join conditions."""
+    if isinstance(node, Operation) and node.operator in ("and", "or", "not", "case"):
+        return False
+    return isinstance(node, Operation | Call) and mentions(node, KEY)
 
 
 def _starred(star: Star, scope: Scope) -> list[Relation]:

@@ -25,6 +25,7 @@ from crdtsync.query.syntax import (
     Select,
     Subquery,
     Window,
+    mentions,
     nodes_in,
 )
 from crdtsync.query.tables import COLUMNS_MAX
@@ -97,9 +98,9 @@ class ExpressionCompiler(ABC):
             case Operation(operator="+" | "-", operands=[_, _]):
                 return self._sum(node, scope)
             case Operation():
-                operands, is_masked = self._operands(node, node.operands, scope)
+                operands, shows = self._operands(node, node.operands, scope)
                 result = self._operation(node, operands, scope)
-                return personal.masked(result) if is_masked else result
+                return personal.masked(result, shows) if shows else result
             case Call():
                 return self._call(node, scope)
             case Cast():
@@ -137,7 +138,7 @@ class ExpressionCompiler(ABC):
         is_text = functions.CASTS.get(node.type) == functions.CASTS["text"]
         operand = self.shown(node.operand, scope) if is_text else self.expression(node.operand, scope)
         result = self.operators.cast(operand, node.type, node.scale)
-        return personal.masked(result) if personal.is_masked(operand.type) else result
+        return personal.masked(result, personal.shown_by(operand)) if personal.is_masked(operand.type) else result
 
     # -- names
 
@@ -156,12 +157,17 @@ class ExpressionCompiler(ABC):
         return self._missing(node, scope)
 
     def stored_column(self, node: Column, scope: Scope) -> Compiled | None:
-        """Resolve a name without a table as if no column were taken from `_key`. Returns None if there is none."""
+        """Resolve a name without a table as if no column were taken from `_key`. Returns None if there is none.
+
+        It passes such a column for an outer query's only where it meets `_key`, as in `where _key = artist_id`.
+        """
         for each in scope.chain():
             if (found := self._only(node, named(each.stored_columns(), node.name))) is not None:
                 return found
             if (aliased := each.aliases.get(node.name.lower())) is not None:
-                return None if _mentions(aliased, node.name) else self._aliased(node, each)
+                return None if mentions(aliased, node.name) else self._aliased(node, each)
+            if named(each.columns, node.name) and not scope.is_about_key:
+                break
         return None
 
     def _aliased(self, node: Column, scope: Scope) -> Compiled:
@@ -169,7 +175,7 @@ class ExpressionCompiler(ABC):
         aliased = scope.aliases[node.name.lower()]
         inside = list(nodes_in(aliased)) if scope.before_grouping else []
         is_grouped = any(functions.is_aggregate(each) or (isinstance(each, Call) and each.window) for each in inside)
-        is_field = scope.before_grouping and _mentions(aliased, node.name)
+        is_field = scope.before_grouping and mentions(aliased, node.name)
         if (is_grouped or is_field) and self._may_be_missing(node, scope):
             return self._missing(node, scope)
         if is_grouped:
@@ -205,17 +211,20 @@ class ExpressionCompiler(ABC):
 
     # -- operators and calls
 
-    def _operands(self, node: Operation | Call, nodes: list[Expression], scope: Scope) -> tuple[list[Compiled], bool]:
-        """Compile operands or arguments. Also return whether the result shows personal data."""
-        operands, is_masked = [self.shown(each, scope) for each in nodes], False
+    def _operands(
+        self, node: Operation | Call, nodes: list[Expression], scope: Scope
+    ) -> tuple[list[Compiled], tuple[str, ...]]:
+        """Compile operands or arguments. Also return the SQL of the personal data that the result shows."""
+        operands = [self.shown(each, scope) for each in nodes]
+        shows: tuple[str, ...] = ()
         for position, operand in enumerate(operands):
             if personal.is_masked(operand.type):
                 if personal.only_shows(node, position):
-                    is_masked = True
+                    shows += personal.shown_by(operand)
                 elif not personal.only_tests_presence(node):
                     self.check_clear(nodes[position].at, operand.type)
                 operands[position] = personal.unmasked(operand)
-        return operands, is_masked
+        return operands, shows
 
     def _sum(self, node: Expression, scope: Scope) -> Compiled:
         """Compile `a + b - c` in a loop, since it may have a term for each column of a wide table."""
@@ -273,7 +282,7 @@ class ExpressionCompiler(ABC):
         self.buffers += 1
         is_aggregate, missing_before = functions.is_aggregate(node) and node.window is None, self._missing_fields
         inner = replace(scope, before_grouping=True) if is_aggregate else scope
-        arguments, is_masked = self._operands(node, node.arguments, inner)
+        arguments, shows = self._operands(node, node.arguments, inner)
         if node.name in functions.EXACT and arguments and arguments[0].type.is_decimal:
             allowed = {"round": (1, 2), "mod": (2,)}.get(node.name, (1,))
             if len(arguments) not in allowed:
@@ -285,7 +294,9 @@ class ExpressionCompiler(ABC):
         if node.window is not None:
             suffix += f" over ({self._window(node.window, scope)})"
         result = self.operators.call(node.name, arguments, "distinct " if node.distinct else "", suffix)
-        return personal.masked(result) if is_masked else result
+        if not shows:
+            return result
+        return personal.masked(result, () if is_aggregate or node.window else shows)  # those show other rows' data
 
     def _window(self, window: Window, scope: Scope) -> str:
         partition, order, frame, unused = window.partition, window.order, window.frame, dict(scope.windows)
@@ -306,10 +317,6 @@ class ExpressionCompiler(ABC):
             clauses.append("order by " + ", ".join(terms))
         clauses += [each if isinstance(each, str) else self.expression(each, scope).sql for each in frame]
         return " ".join(clauses)
-
-
-def _mentions(node: Expression, name: str) -> bool:
-    return any(isinstance(each, Column) and each.name.lower() == name.lower() for each in nodes_in(node))
 
 
 def _must_be_text(missing: Column, scope: Scope) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdtsync.query import functions
-from crdtsync.query.scopes import Compiled, Scope
+from crdtsync.query.scopes import Compiled, Dependency, Relation, Scope
 from crdtsync.query.syntax import Call, Expression, Literal, Operation
 from crdtsync.query.types import Kind, Type
 
@@ -27,14 +27,19 @@ def is_masked(of: Type) -> bool:
     return Kind.MASKED in of.kinds
 
 
-def masked(value: Compiled) -> Compiled:
-    """Return a value that is known to show a mask."""
-    return value._replace(type=Type(value.type.kinds | Kind.MASKED, value.type.scale))
+def masked(value: Compiled, shows: tuple[str, ...] = ()) -> Compiled:
+    """Return a value that is known to show a mask: that of the columns in `shows`, or else of unknown ones."""
+    return value._replace(type=Type(value.type.kinds | Kind.MASKED, value.type.scale), shows=shows)
+
+
+def shown_by(value: Compiled) -> tuple[str, ...]:
+    """Return the SQL of the personal data that a masked value is made of."""
+    return value.shows or (value.sql,)
 
 
 def unmasked(value: Compiled) -> Compiled:
     """Return a value as the ordinary text that SQLite sees."""
-    return value._replace(type=Type(value.type.kinds & ~Kind.MASKED, value.type.scale))
+    return value._replace(type=Type(value.type.kinds & ~Kind.MASKED, value.type.scale), shows=())
 
 
 def only_tests_presence(node: Operation | Call) -> bool:
@@ -54,12 +59,47 @@ def only_shows(node: Operation | Call, position: int) -> bool:
     return node.operator == "||"
 
 
+def note_equality(
+    left: Compiled, right: Compiled, scope: Scope, join: str = "", joined: Relation | None = None
+) -> None:
+    """Take note of `left = right` in `where`, or in the condition that joins a relation."""
+    if join.startswith(("right", "full")):
+        return
+    # A left join keeps the rows that fail its condition, so that says nothing about the earlier tables.
+    only = {value.sql for _, value in joined.columns} if joined and join.startswith("left") else None
+    for given, following in ((left, right), (right, left)):
+        if only is None or following.sql in only:
+            scope.equalities.append(Dependency(set() if given.constant else {given.sql}, {following.sql}))
+
+
 def tells_rows_apart(terms: Sequence[Compiled], scope: Scope) -> bool:
-    """Return whether grouping by these terms needs no personal data: each such column comes with its table's key."""
-    listed = {term.sql for term in terms}
-    keyed = [relation for relation in scope.relations if any(key <= listed for key in relation.unique_keys)]
-    determined = {value.sql for relation in keyed for _, value in relation.columns}
-    return all(term.sql in determined for term in terms if is_masked(term.type))
+    """Return whether grouping by these terms needs no personal data: the others determine the record that has it."""
+    known = _following({term.sql for term in terms if not is_masked(term.type)}, scope)
+    return all(known.issuperset(shown_by(term)) for term in terms if is_masked(term.type))
+
+
+def determined_outputs(outputs: Sequence[Compiled], scope: Scope) -> dict[int, set[int]]:
+    """Return, by the position of an output, the positions of those that follow from it."""
+    determining = {sql for each in _dependencies(scope) for sql in each.given}
+    found = {}
+    for position, output in enumerate(outputs):
+        if output.sql in determining:
+            known = _following({output.sql}, scope)
+            found[position] = {at for at, each in enumerate(outputs) if known.issuperset(shown_by(each))}
+    return found
+
+
+def _dependencies(scope: Scope) -> list[Dependency]:
+    return [*scope.equalities, *(each for relation in scope.relations for each in relation.dependencies)]
+
+
+def _following(given: set[str], scope: Scope) -> set[str]:
+    """Return these columns, and all that they determine."""
+    known, waiting = set(given), _dependencies(scope)
+    while met := [each for each in waiting if each.given <= known]:
+        waiting = [each for each in waiting if not each.given <= known]
+        known.update(*(each.following for each in met))
+    return known
 
 
 def _is_null(node: Expression) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Container
 
 from crdtsync.query import types
 from crdtsync.query.descriptions import Description
-from crdtsync.query.scopes import Compiled, Relation
+from crdtsync.query.scopes import Compiled, Dependency, Relation
 from crdtsync.query.tables import KEY, Table
 from crdtsync.query.types import Type
 
@@ -15,7 +15,8 @@ def of_records(table: Table, name: str, alias: str, sql_alias: str, named: Conta
     """Return the SQL and the columns of a table. `named` are the columns that the query names, in lower case."""
     columns = {column: Compiled(f"{sql_alias}.{sql}", its_type) for column, sql, its_type in table.columns()}
     relation = Relation(alias, list(columns.items()), name, table.empty, table.complete)
-    relation.unique_keys = [{columns[KEY].sql}]
+    record = {value.sql for value in columns.values()}
+    relation.dependencies = [Dependency({columns[KEY].sql}, record)]
     if (description := table.description) is None:
         return table.name, relation
     sql = table.name
@@ -26,7 +27,8 @@ def of_records(table: Table, name: str, alias: str, sql_alias: str, named: Conta
     relation.columns, relation.is_described = list(columns.items()), True
     relation.key_columns = set(description.key_names)
     if len(description.key_names) == len(description.key):
-        relation.unique_keys.append({columns[each].sql for each in description.key_names if each in columns})
+        key = {columns[each].sql for each in description.key_names if each in columns}
+        relation.dependencies.append(Dependency(key, record))
     return sql, relation
 
 

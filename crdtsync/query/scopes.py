@@ -21,9 +21,17 @@ class Compiled(NamedTuple):
     constant: bool = False  # a literal or a parameter
     parts: tuple[Compiled, ...] = ()  # of a list in parentheses, or the columns of a subquery after `in`
     json: str | None = None  # for a value that is taken out of JSON: SQL for it as JSON text
+    shows: tuple[str, ...] = ()  # for a value that is made of personal columns: their SQL
 
 
 Columns = list[tuple[str, Compiled]]
+
+
+class Dependency(NamedTuple):
+    """Rows that agree in some columns agree in others, unless an outer join has left those null. Both are SQL."""
+
+    given: set[str]
+    following: set[str]
 
 
 @dataclass
@@ -38,7 +46,7 @@ class Relation:
     starred: list[Relation] = field(default_factory=list)  # for a subquery, the tables that its `*` stands for
     is_described: bool = False  # it is a table with the columns of a database's
     key_columns: set[str] = field(default_factory=set)  # those of its columns that are taken from `_key`
-    unique_keys: list[set[str]] = field(default_factory=list)  # each the SQL of columns that identify a record
+    dependencies: list[Dependency] = field(default_factory=list)
 
     @property
     def tables(self) -> list[Relation]:
@@ -62,6 +70,8 @@ class Scope:
     aliases: dict[str, Expression] = field(default_factory=dict)  # of the outputs, in lower case
     windows: dict[str, Window] = field(default_factory=dict)
     before_grouping: bool = False  # in `where`, in `group by` and inside an aggregate
+    equalities: list[Dependency] = field(default_factory=list)  # from its conditions; see `personal`
+    is_about_key: bool = False  # in a comparison or call that names `_key`
 
     def chain(self) -> list[Scope]:
         """Return this scope and those around it, innermost first."""

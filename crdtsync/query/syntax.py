@@ -185,6 +185,18 @@ class Listing(NamedTuple):
     table: TableName | None
 
 
+def conjuncts(condition: Expression | None) -> list[Expression]:
+    """Return the parts of a condition that all have to hold."""
+    if isinstance(condition, Operation) and condition.operator == "and":
+        return [part for operand in condition.operands for part in conjuncts(operand)]
+    return [] if condition is None else [condition]
+
+
+def mentions(node: Expression, name: str) -> bool:
+    """Return whether an expression names this column, outside its subqueries."""
+    return any(isinstance(each, Column) and each.name.lower() == name.lower() for each in nodes_in(node))
+
+
 def nodes_in(node: Any) -> Iterator[Any]:
     """Yield the nodes of an expression, or of a list of them, but not those inside its subqueries."""
     waiting = [node]

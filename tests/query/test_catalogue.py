@@ -2,11 +2,14 @@
 
 from decimal import Decimal
 
+import msgspec
 import pytest
 
 import crdtsync
 from crdtsync.access.policy import Rule
 from crdtsync.errors import Denied, QueryError
+from crdtsync.query.bare_keys import hub_prefix
+from crdtsync.query.descriptions import DESCRIPTIONS, NAMES, Column, Description
 from tests.cli.running import call
 from tests.query.conftest import column
 from tests.query.test_interfaces import secured, store  # noqa: F401
@@ -67,3 +70,25 @@ def test_a_caller_learns_only_of_what_it_may_read(secured):  # noqa: F811
     assert "'salary'" not in client.sql("select 1 from salaries").warnings[0]
     with pytest.raises(Denied):
         client.sql("describe other.product")
+
+
+def test_a_link_table_needs_no_right_to_the_hubs_rows(secured):  # noqa: F811
+    def store_row(key, value):
+        secured.node.lwwregister(key).set(msgspec.msgpack.encode(value))
+
+    def add_links(*keys):
+        for key in keys:
+            store_row(hub_prefix("link") + key, [1, 0, "", True, False, {}])
+
+    key = (Column("a", "integer"), Column("b", "integer"))
+    store_row(NAMES, {"link": "link", "salary": "salary"})
+    store_row(DESCRIPTIONS + "link", Description(key, key, has_bare_keys=True))
+    add_links("2/1", "2/2", "10/1")
+    client = secured.client("analyst", Rule("read", "default", "link:2/"))
+    assert column(client.sql("show tables")) == ["link"]
+    with client.live("select b from Link order by b") as live:
+        assert column(next(live)) == [1, 2]
+        add_links("10/4", "2/3")
+        assert column(live.next(60)) == [1, 2, 3]
+    with pytest.raises(Denied):
+        client.sql("select count(*) from Salary")

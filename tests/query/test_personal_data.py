@@ -51,6 +51,11 @@ def customers():
         "select 1 from sale where (1, email) in (select 1, email from customer)",
         "with named as (select city || ' ' || email as line from customer) select 1 from named where line > 'G'",
         "select 1 from (select * from customer) where coalesce(email, '') = ''",
+        "select 1 from customer c left join sale s on s.customer = c._key group by s.customer, c.email",
+        "select 1 from customer c join sale s on s.customer = c._key or s._key = '2' group by s.customer, c.email",
+        "select 1 from customer c, customer d group by c._key, c.email || d.email",
+        "select 1 from (select city, email from customer) group by city, email",
+        "select 1 from (select _key, email e from customer union all select '1', email from customer) group by _key, e",
     ],
 )
 def test_a_query_that_needs_the_value_is_refused(customers, query):
@@ -75,6 +80,21 @@ def test_a_query_that_needs_the_value_is_refused(customers, query):
 )
 def test_a_query_that_only_shows_or_counts_it_is_answered(customers, query, expected):
     assert column(customers.sql(query)) == expected
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("from sale s join customer c on c._key = s.customer group by s.customer, c.email", [2]),
+        ("from sale s left join customer c on c._key = s.customer group by s._key, c.email", [1, 1]),
+        ("from sale s, customer c where s.customer = c._key group by c._key, c.city || ' ' || lower(c.email)", [2]),
+        ("from sale join (select _key customer, email e from customer) using (customer) group by customer, e", [2]),
+        ("from (with c as (select * from customer) select distinct _key, email from c)", [3]),
+        ("from customer where _key = '2' group by email", [1]),
+    ],
+)
+def test_it_may_be_grouped_by_beside_columns_that_determine_its_record(customers, query, expected):
+    assert column(customers.sql(f"select count(*) {query}")) == expected
 
 
 def test_a_copy_that_an_earlier_release_has_saved_is_not_compared_either(tmp_path):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Container
 from dataclasses import dataclass, field
 
-from crdtsync.query.syntax import Column, Core, Expression, Operation, Source, TableName
+from crdtsync.query.syntax import Column, Core, Expression, Operation, Source, TableName, conjuncts
 from crdtsync.query.tables import KEY
 from crdtsync.query.tokens import error_at
-from crdtsync.query.views.trees import all_nodes, conjuncts
+from crdtsync.query.views.trees import all_nodes
 
 
 @dataclass(eq=False)

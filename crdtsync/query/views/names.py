@@ -84,6 +84,25 @@ class _Scope:
                 return relation
         return None if self.outer is None else self.outer.find(alias)
 
+    def before_grouping(self) -> _Scope:
+        """Return the names inside an aggregate or a term of `group by`, where a column comes before an alias.
+
+        So in `round(total) as total ... having sum(total) > 0`, the argument is the column.
+        """
+        aliases = {name: found for name in self.aliases if (found := self._meaning_in_a_row(name)) is not None}
+        return replace(self, aliases=aliases)
+
+    def _meaning_in_a_row(self, name: str) -> Expression | None:
+        """Return None to have the name looked up in the tables. An entity has a column if an output reads it."""
+        aliased = self.aliases[name]
+        for node in nodes_in([aliased, *self.aliases.values()]):
+            if isinstance(node, Column) and node.name.lower() == name:
+                return node
+        subqueries = [each for each in self.relations if each.columns is not None and each.renamed(name)]
+        if len(subqueries) == 1 or _has_aggregate(aliased):
+            return None
+        return aliased
+
 
 def _has_aggregate(expression: Expression) -> bool:
     return any(map(is_group_aggregate, nodes_in(expression)))
@@ -202,7 +221,7 @@ class Names:
 
     def _group_term(self, term: Expression, core: Core, scope: _Scope) -> Expression:
         if not (isinstance(term, Literal) and term.token.text.isdigit()):
-            return as_term(self._resolved(term, scope))
+            return as_term(self._resolved(term, scope if isinstance(term, Column) else scope.before_grouping()))
         by_position = {str(number): each for number, each in enumerate(expressions_of(core), 1)}
         if (found := by_position.get(term.token.text.lstrip("0"))) is None:
             raise self._error(term.at, f"The result has the columns 1 to {len(by_position)}", "Name one of them.")
@@ -217,10 +236,9 @@ class Names:
                 return replace(node, select=select)
             if isinstance(node, Window) and node.base is not None:
                 return rewritten(self._whole_window(node, scope), change)
-            if is_group_aggregate(node) and any(map(_has_aggregate, scope.aliases.values())):
-                # In `sum(total) as total ... having sum(total) > 0`, the argument is the column.
-                plain = {name: each for name, each in scope.aliases.items() if not _has_aggregate(each)}
-                return self._resolved(node, replace(scope, aliases=plain))
+            if is_group_aggregate(node) and scope.aliases:
+                arguments, test = self._resolved([node.arguments, node.filter], scope.before_grouping())
+                return replace(node, arguments=arguments, filter=test)
             if _reads_clock(node) or (isinstance(node, Call) and node.name == "random"):
                 hint = "Keep the value in a record, such as today's date, and `cross join` its entity."
                 raise self._error(node.at, "This value changes although no record does", hint)

@@ -30,6 +30,7 @@ from crdtsync.query.syntax import (
     Source,
     Subquery,
     TableName,
+    conjuncts,
     nodes_in,
 )
 from crdtsync.query.tables import KEY
@@ -192,7 +193,7 @@ class Staging:
 
     def _separated(self, core: Core) -> Core:
         """Return a `select` that reads stages in place of its subqueries, except for those that depend on its rows."""
-        required = trees.conjuncts(core.where)
+        required = conjuncts(core.where)
         has_lists = any(isinstance(node, Call) and node.name in LISTS for node in trees.all_nodes(core.outputs))
 
         def change(node: Any) -> Any:

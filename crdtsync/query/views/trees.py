@@ -62,13 +62,6 @@ def form(node: Any) -> Any:
     return node
 
 
-def conjuncts(condition: Expression | None) -> list[Expression]:
-    """Return the parts of a condition that all have to hold."""
-    if isinstance(condition, Operation) and condition.operator == "and":
-        return [part for operand in condition.operands for part in conjuncts(operand)]
-    return [] if condition is None else [condition]
-
-
 def both(first: Expression | None, second: Expression) -> Expression:
     """Return two conditions as one."""
     return second if first is None else Operation(second.at, "and", [first, second])

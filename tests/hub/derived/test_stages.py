@@ -49,6 +49,10 @@ QUERIES = {
                             where b.x = a.x group by c.id having sum(a.y) > 0""",
     "optional key": "select b.y as k, count(*) as n from a left join b on b.id = a.x where b.y > 0 group by 1",
     "alias of a sum": "select x as k, sum(y) as y from a where x > 0 group by x having sum(y) > 1",
+    "alias of its column": "select id as k, x / 2 as x from a group by id having sum(x) > 2",
+    "alias of a subquery's": "select id as k, x / 2 as x from (select id, x from a) group by id having sum(x) > 2",
+    "alias in a term": """select n as k, count(*) as m
+                          from (select x / 2 as x, count(*) as n from a group by x / 2) group by n""",
     "key of two tables": """select coalesce(a.x + b.y, -1) as k, sum(a.y) as s,
                             sum((select count(*) from b c where c.y = b.x)) as n
                             from a left join b on b.id = a.y group by 1""",

@@ -192,6 +192,15 @@ def test_queries_from_before_the_columns_keep_their_answers(database, connect, h
     assert [answer(running, query) for query in queries] == before
 
 
+def test_naming_the_key_does_not_give_a_subquery_the_outer_column(database, connect):
+    _, running = open_shop(database, connect)
+    running.node.update_many({"sale:1": {"product_id": 10}, "sale:2": {"product_id": 2}})
+    cheap = "select _key from sale where product_id in (select product_id from product where {})"
+    assert answer(running, cheap.format("price < 9")) == answer(running, cheap.format("_key = '2'")) == [("2",)]
+    names = "select (select name from product where product_id = s.product_id) from sale s order by _key"
+    assert answer(running, names) == [("Desk",), ("Lamp",)]
+
+
 @pytest.mark.long
 def test_keys_of_other_types(database, connect):
     source, number = database("postgres"), UUID(int=7)
