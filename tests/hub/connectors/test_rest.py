@@ -8,6 +8,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -86,6 +87,15 @@ def test_a_conventional_resource_needs_only_its_path(rest, connect, path):
     one = "/api/items/1" + "/" * path.endswith("/")
     assert writes == [("POST", f"/api/{path}"), ("PATCH", one), ("DELETE", one), ("DELETE", one)]
     assert (rest.sent("PATCH"), rest.items) == ([{"title": "Desk"}], {})
+
+
+def test_another_spelling_of_a_number_or_a_time_is_not_written_but_that_of_a_text_is(rest, connect):
+    record = rest.add(sku="A", price="1.5", seen="2026-01-01T11:00:00+01:00", size="1.10")
+    connector = connect(file(rest))
+    result = send(connector, update(record, price=Decimal("1.50"), seen=datetime(2026, 1, 1, 10, tzinfo=UTC)))
+    assert (result.status, result.event.data, rest.sent("PATCH")) == ("ok", record, [])
+    send(connector, update(record, size="1.1"))
+    assert rest.sent("PATCH") == [{"size": "1.1"}]
 
 
 def test_calls_envelopes_and_constants(rest, connect):

@@ -17,6 +17,7 @@ from tests.system.integration.waiting import until
 
 # ruff: noqa: F811
 
+DATABASE = '[systems.shop]\ntype = "sqlite"\npath = "shop.db"\n'
 MATCH = 'match = "email"'
 NAMES = 'map = { email = "mail", name = "name" }\n'
 
@@ -45,9 +46,9 @@ class Shop:
         )
 
     def file(self, entity="", options="", direction="both", more=None):
-        """The API comes first, which must not matter."""
+        """The flow of the API comes first, which must not matter."""
         return (
-            f'[entities.customer]\nids = "local"\n{entity}\n[systems.shop]\ntype = "sqlite"\npath = "shop.db"\n'
+            f'[entities.customer]\nids = "local"\n{entity}\n{DATABASE}'
             f'[systems.crm]\ntype = "http"\nurl = "{self.rest.url}"\npoll_interval = "50ms"\n'
             f"{self.api_flow(direction=direction, more=NAMES + options)}{self.flow() if more is None else more}"
         )
@@ -141,3 +142,19 @@ def test_an_entity_from_init_does_not_silently_limit_the_fields_of_the_api(shop)
     text = shop.file(MATCH + '\nfields.credit = { type = "decimal" }', more=shop.flow(more="all_columns = true"))
     with pytest.raises(ConfigError, match="only `credit`"):
         shop.plan(text.replace(NAMES, ""))
+
+
+def test_of_two_values_that_of_the_earlier_system_wins_and_another_spelling_is_no_change(shop):
+    shop.run("ALTER TABLE customers ADD credit INTEGER")
+    shop.run("UPDATE customers SET credit = 12")
+    shop.rest.edit(2, credit="12")
+
+    def changes(text):
+        effects = shop.plan(text.replace("map = { ", 'map = { credit = "credit", '))["effects"]
+        return [(each["system"], *each["examples"]) for each in effects if each["action"] == "change"]
+
+    text = shop.file(MATCH)
+    assert changes(text) == []
+    shop.rest.edit(2, name="Anne", credit=12)
+    assert changes(text) == [("crm", "1: name 'Anne' becomes 'Ann'")]
+    assert changes(text.replace(DATABASE, "") + DATABASE) == [("shop", "1: name 'Ann' becomes 'Anne'")]

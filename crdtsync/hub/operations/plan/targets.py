@@ -16,7 +16,7 @@ from crdtsync.hub.gate.claims import Claim, Claims, Survey
 from crdtsync.hub.gate.effects import change_example
 from crdtsync.hub.gate.policy import CHANGED_QUERY, Cause, Harm, judge
 from crdtsync.hub.links.edit import fields_of
-from crdtsync.hub.mapping.sameness import is_stored_form
+from crdtsync.hub.mapping.sameness import is_stored_form, same
 from crdtsync.hub.operations.comparison import KEYS_AT_ONCE, Comparison, Mismatch
 from crdtsync.hub.operations.plan.outcome import Effects, Outcome, Question
 from crdtsync.hub.operations.plan.scratch import Previous
@@ -129,6 +129,9 @@ class TwoWayWrites(Writes):
         assert item.intent is not None
         key, fields = item.write.key, self._route.mapper.fields
         changed = [name for name in fields_of(item.intent.values) if name not in fields.ledgers]
+        if not self._route.exact:  # an API has its own spelling of a number or a time, which stays
+            known, values = item.intent.known, item.intent.values
+            changed = [name for name in changed if not _is_respelled(known.get(name), values[name])]
         if item.error:
             self._refuse(key, item.error)
             return
@@ -143,6 +146,10 @@ class TwoWayWrites(Writes):
             name, old, new = changed[0], item.intent.known.get(changed[0]), item.intent.values[changed[0]]
             example = change_example(key, name, old, new, is_personal=name in fields.personal)
             self._effects(self._group_of(key)).of("change").add(example)
+
+
+def _is_respelled(old: object, new: object) -> bool:
+    return None not in (old, new) and not isinstance(new, str) and same(old, new)
 
 
 class Messages(Writes):

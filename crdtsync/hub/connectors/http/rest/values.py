@@ -6,6 +6,7 @@ import hashlib
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from datetime import date
 from decimal import Decimal
 from typing import Any
 
@@ -36,6 +37,13 @@ def _plain(value: Any) -> Any:
         with suppress(ValueError):
             return messages.seconds(value)
     return value
+
+
+def has_value(shown: Any, wanted: Any) -> bool:
+    """Whether a write would change nothing.  The API may spell a number or a time in its own way, but not a text."""
+    if isinstance(wanted, int | float | Decimal | date):
+        return digest(shown) == digest(wanted)
+    return jsontext.dumps(shown) == jsontext.dumps(wanted)
 
 
 def shows(record: Any, part: Any) -> bool:

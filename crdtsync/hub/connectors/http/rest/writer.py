@@ -22,7 +22,7 @@ from crdtsync.hub.connectors.http.rest.creations import Creation, Creations
 from crdtsync.hub.connectors.http.rest.finder import Finder
 from crdtsync.hub.connectors.http.rest.reader import Reader
 from crdtsync.hub.connectors.http.rest.resource import GONE, Reading, Record, Unreadable
-from crdtsync.hub.connectors.http.rest.values import digest, overlaid, shows, with_value
+from crdtsync.hub.connectors.http.rest.values import digest, has_value, overlaid, shows, with_value
 from crdtsync.hub.connectors.http.sender import ADVICE, outcome
 from crdtsync.hub.connectors.httpclient import Response
 from crdtsync.hub.kit import expressions, jsontext
@@ -281,9 +281,7 @@ class Writer:
         record, event = reading.record, self._reader.event(reading)
         if event.deleted:
             return None if write.ref is None else Result("stale", event=event)
-        if jsontext.dumps({name: record[name] for name in write.changed if name in record}) == jsontext.dumps(
-            write.changed
-        ):
+        if all(name in record and has_value(record[name], value) for name, value in write.changed.items()):
             return Result(event=event)
         # A value that only differs in its form is reported once, and then the hub has seen it.
         state = digest([record.get(name) for name in write.known])
