@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 from crdtsync.hub.mapping.values import TYPES, converter
+from crdtsync.hub.operations import naming
 from crdtsync.hub.operations.description import Description, describe
 from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import Row, is_key
@@ -31,13 +32,15 @@ TYPE_OF_VALUE = {
 
 
 def entities(store: State) -> list[Row]:
-    """Each entity's name, whether it is derived, and its listed fields.
+    """Each entity's name, what `naming.tables` says of it, the query of a derived one, and its listed fields.
 
     A field's `locked` says why it cannot be edited, or is empty.
     """
+    hub = describe(store)
+    tables = naming.tables(store, hub)
     return [
-        {"name": name, "derived": bool(entity.sql), "fields": [_field(*each) for each in entity.fields.items()]}
-        for name, entity in describe(store).entities.items()
+        {"name": name, **tables[name], "sql": entity.sql, "fields": [_field(*each) for each in entity.fields.items()]}
+        for name, entity in hub.entities.items()
     ]
 
 

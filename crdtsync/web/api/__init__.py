@@ -17,6 +17,7 @@ from crdtsync.web.api import (
     reads,
     sql,
     subscriptions,
+    tables,
     uploads,
     writes,
 )
@@ -45,6 +46,7 @@ ROUTES = (
     *uploads.routes,
     *subscriptions.routes,
     *sql.routes,
+    *tables.routes,
     *cluster.routes,
     *access.routes,
     *hub.routes,

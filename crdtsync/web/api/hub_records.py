@@ -23,7 +23,7 @@ class Edit(Struct, forbid_unknown_fields=True):
 
 @routes.get("/hub/entities", VIEW_HUB)
 def hub_entities(call: Call, bucket: Bucket = "") -> Page:
-    """List the entities, each with the fields that the hub file lists."""
+    """List the entities, each as in `/tables`, with its `sql` and the fields that the hub file lists."""
     with hub_state(call, bucket) as store:
         return Page(operations.records.entities(store), None)
 

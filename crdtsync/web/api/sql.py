@@ -57,7 +57,7 @@ class SqlResult(Struct, omit_defaults=True):
 async def run_query(call: Call, body: SqlQuery, bucket: BucketName = DEFAULT_BUCKET, after: After = "") -> SqlResult:
     """Run a SQL query over the records that the caller may read."""
     await catch_up(call, after)
-    return await call.run_query(lambda: _result(call.node.queries.run(_request(call, bucket, body))))
+    return await call.run_query(lambda: _result(call.node.queries.run(request_of(call, bucket, body))))
 
 
 @routes.get("/sql/live", READ, per_key=True, media_type=EVENT_STREAM)
@@ -75,7 +75,7 @@ async def follow_query(
     The events are `result`, with what `POST /sql` returns, `heartbeat` and, last of all, `failure`.
     """
     await catch_up(call, after)
-    request = _request(call, bucket, SqlQuery(query, jsonform.parse(parameters), timeout))
+    request = request_of(call, bucket, SqlQuery(query, jsonform.parse(parameters), timeout))
     first = await call.run_query(call.node.queries.poll, request, Seen())  # an error here is an ordinary response
     if len(call.context.streams) >= STREAMS_MAX:
         raise ServerBusy(f"{STREAMS_MAX} streams are open already.", hint="Close one, or use another node.")
@@ -103,7 +103,8 @@ async def _index(call: Call, bucket: str, table: str, fields: tuple[str, ...], d
         await call.run_query(call.node.bucket(bucket).index, table, *fields, drop=drop)
 
 
-def _request(call: Call, bucket: str, query: SqlQuery) -> Request:
+def request_of(call: Call, bucket: str, query: SqlQuery) -> Request:
+    """Return the request of a query that sees only what the caller may read."""
     call.guard.check_reader(call.principal)  # a query without a table takes time too
 
     def visible(name: str, prefix: str) -> list[str]:

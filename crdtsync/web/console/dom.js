@@ -1,7 +1,7 @@
 // Builds elements and updates them in place. Strings only ever become text nodes or attribute values, never markup.
 
 const SVG_TAGS = new Set(["svg", "path", "rect"]);
-const HANDLERS = ["onclick", "onsubmit", "onchange", "oninput", "onkeydown"];
+const HANDLERS = ["onclick", "onsubmit", "onchange", "oninput", "onkeydown", "ontoggle"];
 
 /** h("a.button.primary", {href}, "Open"). The attributes are optional; null, false and "" children are left out. */
 export function h(selector, ...children) {

@@ -23,6 +23,7 @@ const PATHS = {
   good: `${CIRCLE}M8 12l3 3 5-6`,
   warn: "M12 4 3 20h18zM12 10v4M12 17h.01",
   bad: `${CIRCLE}M12 8v5M12 16h.01`,
+  help: `${CIRCLE}M9.5 9.5a2.5 2.5 0 1 1 3.5 2.3c-.7.4-1 .9-1 1.7M12 17h.01`,
   search: "M11 4a7 7 0 1 0 0 14 7 7 0 0 0 0-14zM16 16l5 5",
 };
 

@@ -2,6 +2,7 @@
 
 import { get } from "./api.js";
 import { patch } from "./dom.js";
+import { loadNames } from "./names.js";
 import { audit } from "./pages/audit.js";
 import { conflicts } from "./pages/conflicts.js";
 import { denied, failed, noHub, stale, unknown } from "./pages/errors.js";
@@ -23,7 +24,7 @@ import { restoreTheme } from "./theme.js";
 // `needs` is the permission, `every` the seconds between refreshes, and `queue` the hub's count for the sidebar.
 const PAGES = {
   overview: { title: "Overview", symbol: "overview", show: overview, needs: "cluster.view", every: 2 },
-  records: { title: "Records", symbol: "records", show: records, needs: "hub.view", hub: true },
+  records: { title: "Records", symbol: "records", show: records },
   sql: { title: "SQL", symbol: "sql", show: sql },
   conflicts: { title: "Conflicts", symbol: "conflicts", show: conflicts, needs: "hub.view", every: 3, hub: true, queue: "open_conflicts" },
   "dead-letters": { title: "Dead letters", symbol: "letters", show: letters, needs: "hub.view", every: 3, hub: true, queue: "dead_letters" },
@@ -48,7 +49,8 @@ async function context() {
   const has = (each) => [each, ...(each.partitions ?? [])].some(({ bucket }) => bucket === route.query.bucket);
   const hub = hubs.find(has) ?? hubs[0];
   if (hubs.length > 1) route.query.bucket ??= hub.bucket;
-  if (!location.hash && !hub && !may(PAGES.overview.needs)) route.page = "keys";
+  if (!location.hash && !hub && !may(PAGES.overview.needs)) route.page = "records";
+  await loadNames(hub);
   return { ...route, user, may, hubs, hub };
 }
 

@@ -5,6 +5,7 @@ import { h } from "./dom.js";
 import { bytes, count, NONE } from "./format.js";
 import { toast } from "./ui.js";
 
+export const KEY = "_key"; // the column in which a query has a record's key, as text
 const TAGS = ["$decimal", "$datetime", "$date", "$time", "$timedelta", "$uuid", "$float", "$int", "$bytes"];
 const CONTAINERS = ["$set", "$frozenset", "$tuple"];
 const CELL_CHARACTERS = 300;
@@ -69,8 +70,8 @@ function csvCell(content) {
 }
 
 /** Save a result as a file. The byte order mark makes Excel read it as UTF-8. */
-export function downloadCsv(name, { columns, rows }) {
-  const lines = [columns, ...rows.map((row) => columns.map((column) => row[column]))];
+export function downloadCsv(name, { columns, rows }, titles = columns) {
+  const lines = [titles, ...rows.map((row) => columns.map((column) => row[column]))];
   const file = new Blob(["\ufeff", ...lines.map((line) => `${line.map(csvCell).join(",")}\r\n`)], { type: "text/csv" });
   const url = URL.createObjectURL(file);
   h("a", { href: url, download: `${name}.csv` }).click();

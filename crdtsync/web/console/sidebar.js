@@ -1,12 +1,17 @@
-// The navigation, the theme switch and the logout.
+// The navigation, the page's glossary, the theme switch and the logout.
 
 import { request } from "./api.js";
 import { h } from "./dom.js";
 import { number } from "./format.js";
 import { icon } from "./icons.js";
 import { href } from "./router.js";
+import { glossary } from "./terms.js";
 import { toggleTheme } from "./theme.js";
-import { action, badge, brand } from "./ui.js";
+import { action, badge, brand, inform } from "./ui.js";
+
+function explain() {
+  inform("The terms on this page", glossary(document.getElementById("main")));
+}
 
 export function sidebar(pages, { page, user, hubs, hub, may }) {
   const bucket = hubs.length > 1 ? hub?.bucket : "";
@@ -24,6 +29,7 @@ export function sidebar(pages, { page, user, hubs, hub, may }) {
     hubs.length > 1 && h("nav", { "aria-label": "Hubs" }, hubs.map(hubLink)),
     h("footer",
       h("p.muted", user.access_control ? ["Logged in as ", h("strong", user.name)] : "Access control is off"),
+      h("button.item", { onclick: explain }, icon("help"), "Explain this page"),
       h("button.item", { onclick: toggleTheme }, icon("theme"), "Theme"),
       user.via === "token" && h("button.item", { onclick: action(() => request("DELETE", "session")) }, icon("logout"), "Log out")),
   ];

@@ -4,6 +4,7 @@ import { h } from "./dom.js";
 import { NONE, relative, timestamp } from "./format.js";
 import { icon } from "./icons.js";
 import { current, go, href, refresh, withQuery } from "./router.js";
+import { explained, term } from "./terms.js";
 
 const TONES = {
   good: "running streaming synced applied replayed resolved up member edge active agrees allowed ok exists current verified",
@@ -15,8 +16,9 @@ export function toneOf(state) {
   return Object.keys(TONES).find((tone) => TONES[tone].split(" ").includes(state)) ?? "";
 }
 
-export function badge(state, tone = toneOf(state)) {
-  return h("span.badge", { class: tone }, state.replaceAll("_", " "));
+export function badge(state, tone = toneOf(state), attributes = {}) {
+  const label = state.replaceAll("_", " ");
+  return h("span.badge", { class: tone, ...explained(label), ...attributes }, label);
 }
 
 export function heading(title, subtitle, ...tools) {
@@ -42,24 +44,25 @@ export function empty(symbol, title, ...advice) {
 }
 
 export function tile(label, value, detail, { tone, chart } = {}) {
-  return h("div.tile", { class: tone }, h("span.label", label), h("strong", value), h("span.muted", detail), chart);
+  return h("div.tile", { class: tone }, h("span.label", term(label)), h("strong", value), h("span.muted", detail), chart);
 }
 
 /**
- * Each column is [title, row => cell, class, header]. The header is optional, and replaces the title above the column.
+ * Each column is [title, row => cell, class, header]. The header is optional, and replaces the title above the column. A column
+ * with a user's name needs one, or that name could be taken for a term.
  * `key` identifies a row over refreshes. On a phone each row is a block, with the title beside each cell.
  */
 export function table(columns, rows, key) {
-  const head = columns.map(([title, , kind, header]) => h("th", { scope: "col", class: kind }, header ?? title));
+  const head = columns.map(([title, , kind, header]) => h("th", { scope: "col", class: kind }, header ?? term(title)));
   const line = (row) =>
     h("tr", { "data-key": key?.(row) }, columns.map(([title, cell, kind]) => h("td", { class: kind, "data-label": title }, cell(row))));
   return h("div.scroll", h("table", h("thead", h("tr", head)), h("tbody", rows.map(line))));
 }
 
-/** A list of terms and their values, without those that have none. */
+/** A list of labels and their values, without those that have none. */
 export function facts(entries) {
   const given = Object.entries(entries).filter(([, content]) => content);
-  return h("dl.facts", given.map(([term, content]) => h("div", h("dt", term), h("dd", content))));
+  return h("dl.facts", given.map(([label, content]) => h("div", h("dt", term(label)), h("dd", content))));
 }
 
 export function ago(instant, otherwise = NONE) {
@@ -92,13 +95,15 @@ export function tabs(name, choices) {
 }
 
 export function field(name, label, attributes = {}) {
-  return h("label.field", h("span.label", label),
+  return h("label.field", h("span.label", term(label)),
     h("input", { name, value: current().query[name], autocomplete: "off", spellcheck: "false", ...attributes }));
 }
 
+/** `choices` is a list of values, or a Map of values to their labels. */
 export function dropdown(name, label, choices, chosen, attributes = {}) {
-  const options = choices.map((choice) => h("option", { value: choice, selected: choice === chosen }, choice || "any"));
-  return h("label.field.short", h("span.label", label), h("select", { name, ...attributes }, options));
+  const labelled = choices instanceof Map ? [...choices] : choices.map((choice) => [choice, choice]);
+  const options = labelled.map(([choice, text]) => h("option", { value: choice, selected: choice === chosen }, text || "any"));
+  return h("label.field.short", h("span.label", term(label)), h("select", { name, ...attributes }, options));
 }
 
 /** A dropdown that submits its form. */
@@ -160,6 +165,15 @@ export function confirm(title, text, verb, details) {
     dialog.remove();
     resolve(dialog.returnValue === "yes");
   }));
+}
+
+/** A dialog that only shows something. */
+export function inform(title, content) {
+  const dialog = h("dialog.form", { "aria-label": title },
+    h("div.heading", h("h2", title), h("button", { onclick: () => dialog.close() }, "Close")), content);
+  document.body.append(dialog);
+  dialog.showModal();
+  dialog.addEventListener("close", () => dialog.remove());
 }
 
 /**

@@ -24,7 +24,7 @@ def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
     until(lambda: any(views.sync_metrics(world.store)))
     tab.page.set_viewport_size({"width": 390, "height": 800})
     for place, texts in {
-        "overview": ("berlin", "runs the hub", "cache.product"),
+        "overview": ("berlin", "runs the hub", "to cache"),
         "conflicts": ("product:B", "99"),
         f"conflicts/{conflict['id']}": ("price of product:B", "10.00", "99"),
         "dead-letters": (letter["reason"],),
@@ -34,7 +34,7 @@ def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
         "records": ("Kettle", "10.00"),
         "sql?query=select * from product": ("Kettle", "10.00"),
         "systems": ("erp", "product"),
-        "systems/erp": ("Mapping of erp.product", "rank: erp > shop"),
+        "systems/erp": ("Mapping of product in erp", "rank: erp > shop"),
         "keys": ("product:A", "Kettle"),
         "keys/product:B": ("rank: erp > shop", "waits", "Resolve it"),
         "members": ("berlin", "Garbage collection", "shop"),
@@ -113,12 +113,12 @@ def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
     until(lambda: not any(views.dead_letters(world.store, key="D")))
     tab.see("Dead letters", within="h1")
     tab.click("Overview")
-    tab.click("Pause cache.product", "button")
-    tab.see("Paused: cache.product")
+    tab.click("Pause product to cache", "button")
+    tab.see("Paused: product to cache")
     assert not tab.page.locator(".map").count()
     guard_of(world.node).registry.grant("sam", ["monitor"])
     tab.see("paused", within=".box.warn[data-key=cache]")
-    tab.click("Resume cache.product", "button")
+    tab.click("Resume product to cache", "button")
     tab.see("running", within=".box.good[data-key=cache]")
 
 
@@ -150,13 +150,17 @@ def test_a_reader_sees_only_their_keys_and_is_told_why(tab, world, url):
     bucket.lwwregister("salary:dana").set(1)
     registry.allow("catalog", [Rule("read", "", "product:")])
     tab.log_in(url, token_for(world.node, "alice", "catalog"))
+    tab.see("Records", within="h1")
+    tab.see("Kettle")
+    assert tab.page.locator("main .tabs a").all_inner_texts() == ["product"]
+    tab.click("Keys", within="#sidebar")
     tab.see("product:A")
     assert "salary" not in tab.page.inner_text("main")
     tab.click("product:A")
     tab.see("Kettle")
     world.systems["erp"].put("A", name="Red kettle")
     tab.see("Red kettle")
-    assert tab.page.locator("#sidebar nav a").all_inner_texts() == ["SQL", "Keys"]
+    assert tab.page.locator("#sidebar nav a").all_inner_texts() == ["Records", "SQL", "Keys"]
     tab.page.goto(f"{url}/#/members")
     tab.see("alice lacks the permission cluster.view")
     tab.page.goto(f"{url}/#/keys/salary:dana")
@@ -258,12 +262,12 @@ def test_held_deletions_show_as_degraded_and_are_decided(tab, world, url):
     tab.see("Degraded", within=".heading")
     tab.see("degraded", within="[data-key=Flows] [data-key='in/erp.product']")
     tab.see("75%", within="[data-key=Verification] [data-key='in/erp.product']")
-    tab.click("Verify cache.product", "button")
+    tab.click("Verify product to cache", "button")
     tab.see("is queued", within="#toasts")
     tab.click("Conflicts", within="#sidebar")
     tab.see(HOSTILE)
-    tab.click("erp.product")
-    tab.see("deletions in erp.product", HOSTILE)
+    tab.click("product in erp")
+    tab.see("product in erp: deletions", HOSTILE)
     assert not tab.page.locator("main img, main [name=text]").count()
     tab.page.get_by_label("Keep them.").check()
     tab.page.get_by_label("Reason").fill("A mistake")

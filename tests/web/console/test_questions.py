@@ -35,7 +35,7 @@ def test_the_overview_leads_to_the_rows_that_wait_and_to_their_answers(browser, 
         tab = Tab(context.new_page())
         tab.page.goto(server.url)
         tab.see("branch has rows of its own", within="[data-key='Waiting for a decision']")
-        tab.click("Review existing rows in branch.customer")
+        tab.click("Review customer to branch: existing rows")
         tab.see(hostile, "2: city 'Oslo' becomes 'Rome'", within="[data-key='Rows that wait']")
         tab.see("Why the hub asks", "Leave these rows as they are")
         assert not tab.page.locator("main img, main [name=always]").count()
@@ -46,7 +46,7 @@ def test_the_overview_leads_to_the_rows_that_wait_and_to_their_answers(browser, 
 
         source.run("DELETE FROM customer WHERE id > 100")
         tab.page.goto(server.url)
-        tab.click("Review deletions in erp.customer")
+        tab.click("Review customer from erp: deletions")
         tab.see("200", "cascade", "note", within="[data-key='Rows that wait']")
         always = tab.page.get_by_label("Always choose erp")
         always.check()

@@ -102,7 +102,7 @@ def test_a_refused_delivery_is_cured_by_editing_its_record(tab, world, url):
 def test_a_systems_page_has_its_mapping_and_its_check(tab, world, url, monkeypatch):
     tab.page.goto(url)
     tab.page.locator(".box[data-key=erp]").click()
-    tab.see("name", "read and written", within="[data-key='Mapping of erp.product'] [data-key=title]")
+    tab.see("name", "read and written", within="[data-key='Mapping of product in erp'] [data-key=title]")
     tab.click("Run check", "button")
     tab.see("passed its checks")
     monkeypatch.setattr(fakes.Log, "check", lambda self: [Problem(HOSTILE)])

@@ -47,12 +47,12 @@ def add_product(world):
 
 
 def shows(tab, *keys):
-    tab.page.locator("main .card").wait_for()
+    tab.page.locator("main .card").first.wait_for()
     until(lambda: tab.page.locator("main td:first-child").all_inner_texts() == list(keys))
 
 
 def search(tab, text):
-    tab.page.get_by_label("Search all fields").fill(text)
+    tab.page.locator("[name=search]").fill(text)
     tab.page.keyboard.press("Enter")
 
 
@@ -106,7 +106,7 @@ def test_records_are_searched_filtered_and_sorted(tab, url):
 
 def test_an_export_has_all_pages_and_no_formula_or_personal_data(tab, url):
     tab.page.goto(f"{url}/#/records/product")
-    rows = {row["_key"]: (row["title"], row["price"]) for row in exported(tab)}
+    rows = {row["id"]: (row["title"], row["price"]) for row in exported(tab)}
     assert rows == PRODUCTS | {"A": ("Kettle", "10.00"), "F": ("'" + PRODUCTS["F"][0], "-2.00")}
     tab.click("customer")
     tab.see("60 records")
@@ -145,10 +145,14 @@ def test_a_role_limits_the_table_and_sql(tab, world, url):
     guard_of(world.node).registry.allow("baker", [Rule("hub.view", "", ""), Rule("read", "", "product:D")])
     tab.log_in(f"{url}/#/records", token_for(world.node, "bo", "baker"))
     shows(tab, "D1", "D2")
-    tab.click("customer")
-    tab.see("You do not have access to these records")
+    assert tab.page.locator("main .tabs a").all_inner_texts() == ["product"]
+    tab.page.goto(f"{url}/#/records/customer")
+    tab.see("There is no table customer that you may read")
     tab.page.goto(f"{url}/#/sql?query=select _key from product order by 1")
     shows(tab, "D1", "D2")
+    assert tab.page.locator(".table-list summary").all_inner_texts() == ["product"]
+    tab.page.goto(f"{url}/#/sql?query=select * from customer")
+    tab.see("may not read", within=".notice.bad")
     tab.expect_errors(403)
 
 

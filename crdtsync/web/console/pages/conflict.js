@@ -3,9 +3,11 @@
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { number } from "../format.js";
+import { flowTitle, withFlowTitles, withPlaces } from "../names.js";
 import { href, leave } from "../router.js";
 import { action, ago, back, badge, card, correlationLink, facts, heading, notice, recordLink, table, toast, value } from "../ui.js";
 import { recordName } from "./queues.js";
+import { policy } from "./record.js";
 
 export const CAUSES = {
   manual: "Several systems edited this field at the same time, and its policy leaves the decision to a person.",
@@ -20,6 +22,8 @@ export const CAUSES = {
   existing: "A target has rows of its own under the keys of records. The hub overwrites none of them until a person decides.",
   removals: "The hub would delete rows that no system has asked it to delete. It waits until a person decides.",
   changed: "A flow reads other records than before the hub file was changed. It waits until a person confirms that.",
+  creation: "Two databases have each created a different row with this key. Each keeps its row until a person decides.",
+  pairing: "Two databases had rows before the hub, which may or may not be the same. The later one waits until a person decides.",
   identity: "Another system answers at this address. The hub neither reads nor writes it until a person decides.",
 };
 
@@ -27,7 +31,16 @@ const TITLES = { existing: "existing rows", changed: "another table or key", ide
 
 /** A conflict is about one field of a record, or about many records of a flow. */
 export function subject(row) {
-  return row.flow ? `${TITLES[row.kind] ?? row.kind} in ${row.flow}` : `${row.field} of ${row.entity}:${row.key}`;
+  return row.flow ? `${flowTitle(row.flow)}: ${TITLES[row.kind] ?? row.kind}` : `${row.field} of ${row.entity}:${row.key}`;
+}
+
+export function kindBadge({ kind }) {
+  return badge(kind, "", Object.hasOwn(CAUSES, kind) ? { title: CAUSES[kind], "data-term": kind } : {});
+}
+
+/** One of the values of a conflict's field. */
+export function fieldValue(row, content) {
+  return value(withPlaces(row.entity, row.field, content));
 }
 
 /** The partition of a conflict in a list that is about the whole hub. */
@@ -45,18 +58,18 @@ export async function conflict(id, bucket, { mayResolve, audited }) {
   return [
     back("Conflicts", href("conflicts", "", { bucket })),
     heading(subject(row), CAUSES[row.kind], badge(row.status)),
-    (row.cause || (open && row.reason)) && notice("warn", h("p", row.cause || row.reason), row.why && h("p", `Why the hub asks: ${row.why}`)),
+    (row.cause || (open && row.reason)) && notice("warn", h("p", withFlowTitles(row.cause || row.reason)), row.why && h("p", `Why the hub asks: ${row.why}`)),
     row.effects.length > 0 && card(open ? "Rows that wait" : "Rows that waited", effectsTable(row.effects)),
     open && mayResolve ? card(row.flow ? "Choose what to do" : "Choose the value to keep", form(row, bucket)) : sidesCard(row),
     card("Details", facts({
-      Flow: row.flow && h("span.mono", row.flow),
+      Flow: row.flow && flowTitle(row.flow),
       Partition: row.partition != null && String(row.partition),
       Record: !row.flow && [recordLink(`${row.entity}:${row.key}`, bucket), recordName(row)],
-      [open ? "Value until resolved" : "Result"]: !row.flow && value(row.value),
+      [open ? "Value until resolved" : "Result"]: !row.flow && fieldValue(row, row.value),
       "Resolved by": row.by && [row.by, audited && [" · ", h("a", { href: href("audit", "", { target: row.id }) }, "audit entry")]],
       Reason: !open && row.reason,
       "From then on": row.is_always && row.always,
-      Policy: !row.flow && row.policy,
+      Policy: !row.flow && row.policy && policy(row.policy),
       Priority: String(row.priority),
       Opened: ago(row.time),
       [open ? "Deadline" : "Closed"]: open ? deadline(row) : ago(row.closed),
@@ -94,7 +107,7 @@ function sidesCard(row) {
 function sideBody(row, side, control) {
   if (row.flow) return [h("span.source", control, side.system), h("span", side.value)];
   const edited = side.system === "hub" ? "in the hub before the change" : side.time ? ["edited ", ago(side.time)] : "found by a backfill";
-  return [h("span.source", control, side.system === "hub" ? "Previous value" : side.system), value(side.value), h("span.muted", edited)];
+  return [h("span.source", control, side.system === "hub" ? "Previous value" : side.system), fieldValue(row, side.value), h("span.muted", edited)];
 }
 
 function form(row, bucket) {

@@ -3,10 +3,11 @@
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
+import { flowTitle, withFlowTitles } from "../names.js";
 import { href } from "../router.js";
 import { bulkButton, selectionColumn } from "../selection.js";
-import { ago, ask, badge, card, dropdown, empty, field, filters, heading, pager, select, table, tabs, toast, value } from "../ui.js";
-import { CAUSES, conflict, deadline, partitionNote, subject } from "./conflict.js";
+import { ago, ask, badge, card, dropdown, empty, field, filters, heading, pager, select, table, tabs, toast } from "../ui.js";
+import { CAUSES, conflict, deadline, fieldValue, kindBadge, partitionNote, subject } from "./conflict.js";
 import { inPartitions, queueFilters, recordName } from "./queues.js";
 
 export async function conflicts({ id, user, may, query, hub }) {
@@ -19,13 +20,14 @@ export async function conflicts({ id, user, may, query, hub }) {
   ]);
   const open = status === "open", filtered = Object.values(wanted).some(Boolean);
   const bulk = open && may("hub.operate") && items.length > 0;
-  const link = (row) => h("a.mono", { href: href("conflicts", row.id, { bucket }) }, row.flow || `${row.entity}:${row.key}`);
+  const link = (row) =>
+    h("a", { href: href("conflicts", row.id, { bucket }), class: !row.flow && "mono" }, row.flow ? flowTitle(row.flow) : `${row.entity}:${row.key}`);
   const columns = [
     ...(bulk ? [selection()] : []),
     ["Record or flow", (row) => [link(row), recordName(row), partitionNote(row)]],
     ["Field", (row) => row.field],
-    ["Values", (row) => row.cause || h("div.chips", row.sides.map(sideChip))],
-    ["Kind", (row) => badge(row.kind, "")],
+    ["Values", (row) => (row.cause ? withFlowTitles(row.cause) : h("div.chips", row.sides.map((side) => sideChip(row, side))))],
+    ["Kind", kindBadge],
     open ? ["Opened", (row) => ago(row.time)] : ["Status", (row) => badge(row.status)],
     open ? ["Deadline", deadline] : ["Decided by", (row) => row.by || (row.winner && `policy ${row.policy}`)],
   ];
@@ -52,8 +54,8 @@ function selection() {
   return selectionColumn(describe, (row) => JSON.stringify(row.sides.map((side) => [side.system, side.value])));
 }
 
-function sideChip(side) {
-  return h("span.chip", h("span.muted", side.system === "hub" ? "before" : side.system), value(side.value));
+function sideChip(row, side) {
+  return h("span.chip", h("span.muted", side.system === "hub" ? "before" : side.system), fieldValue(row, side.value));
 }
 
 /** Asks for a side and a reason. Resolves to whether they were given. */

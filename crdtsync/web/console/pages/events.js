@@ -30,7 +30,7 @@ export async function events({ query: { correlation, record, system, status, cur
     : empty("events", "No events yet", "They appear when a system sends a change.");
   return [
     heading("Events", "What the hub has received, newest first. Search again for newer events."),
-    filters(field("correlation", "Correlation id"), field("record", "Record", { placeholder: "entity:key" }),
+    filters(field("correlation", "Correlation id"), field("record", "Record", { placeholder: "table:key" }),
       field("system", "System"), select("status", "Status", STATUSES)),
     card("", items.length ? table(columns, items, (row) => row.received + row.id + row.correlation) : nothing),
     pager(next),

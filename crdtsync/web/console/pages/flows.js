@@ -3,15 +3,32 @@
 import { post } from "../api.js";
 import { h } from "../dom.js";
 import { number } from "../format.js";
+import { flowEnd, flowNamed, flowTitle, otherName, tableName, withFlowTitles } from "../names.js";
 import { href } from "../router.js";
 import { action, badge, confirm, toast } from "../ui.js";
 import { flowState } from "./map.js";
 
+/** The columns that say which flow a row is about. It has a `name` and a `direction`. */
+export const FLOW_COLUMNS = [["Table", flowTable], ["System", flowSystem]];
+
+function described(flow) {
+  return { entity: flow.name, ...flowNamed(flow.name), ...flow }; // a report may name a flow that the file no longer has
+}
+
+function flowTable(flow) {
+  return h("bdi", { title: `In commands: ${flow.name}` }, tableName(described(flow).entity));
+}
+
+function flowSystem(flow) {
+  const { name, system = "a system", direction } = described(flow), other = otherName(name);
+  return [flowEnd(system, direction), other && h("bdi.muted", ` (${other})`)];
+}
+
 export function flowStatus(flow) {
   return [
-    badge(...flowState(flow)), flow.dry_run && badge("dry run"),
+    badge(...flowState(flow)), flow.schedule && badge("scheduled"), flow.dry_run && badge("dry run"),
     flow.backfill?.state === "running" && badge(`backfill: ${number(flow.backfill.done)}`, "warn"),
-    flow.error && h("p.error", flow.error),
+    flow.error && h("p.error", withFlowTitles(flow.error)),
   ];
 }
 
@@ -20,17 +37,18 @@ export function lettersLink(flow, bucket) {
 }
 
 export function flowControls({ name, direction, state }, bucket) {
+  const title = flowTitle(name, direction);
   const send = (verb, query) => post(`hub/flows/${encodeURIComponent(name)}/${verb}`, null, { ...query, bucket });
   const [verb, label] = state === "paused" ? ["resume", "Resume"] : ["pause", "Pause"];
-  const toggle = action(async () => toast("good", `${label}d ${(await send(verb)).flows.join(", ") || name}.`));
+  const toggle = action(async () => toast("good", `${label}d ${(await send(verb)).flows.map((each) => flowTitle(each)).join(", ") || title}.`));
   const backfill = action(async () => {
     const effect = direction === "in" ? "reads every record from the system" : "writes every record to the system";
-    if (!(await confirm(`Backfill ${name}?`, `The hub ${effect} again.`, "Backfill"))) return;
+    if (!(await confirm(`Backfill ${title}?`, `The hub ${effect} again.`, "Backfill"))) return;
     await send("backfill", { direction });
-    toast("good", `The backfill of ${name} is queued.`);
+    toast("good", `The backfill of ${title} is queued.`);
   });
   return [
-    h("button.small", { onclick: toggle, "aria-label": `${label} ${name} (${direction})` }, label),
-    h("button.small", { onclick: backfill, "aria-label": `Backfill ${name} (${direction})` }, "Backfill"),
+    h("button.small", { onclick: toggle, "aria-label": `${label} ${title}` }, label),
+    h("button.small", { onclick: backfill, "aria-label": `Backfill ${title}` }, "Backfill"),
   ];
 }

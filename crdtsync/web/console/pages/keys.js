@@ -3,10 +3,10 @@
 import { get, optional } from "../api.js";
 import { h } from "../dom.js";
 import { duration } from "../format.js";
+import { tableName, withPlaces } from "../names.js";
 import { href } from "../router.js";
-import {
-  ago, back, badge, card, correlationLink, empty, facts, field, filters, heading, json, pager, select, table, value,
-} from "../ui.js";
+import { back, badge, card, empty, field, filters, heading, json, pager, select, table, value } from "../ui.js";
+import { record } from "./record.js";
 import { timeline } from "./timeline.js";
 
 const PAGE = 50;
@@ -40,7 +40,7 @@ async function list({ prefix = "", cursor }, bucket, names) {
   const hidden = rows.length < found.objects.length;
   const nothing = prefix ? empty("search", "No key starts with this prefix") : empty("keys", "This bucket has no keys");
   return [
-    heading("Keys", "The data on this node, updated live."),
+    heading("Keys", "Everything that this node stores, by its key, updated live. Records shows the same as tables."),
     filters(field("prefix", "Key prefix"), select("bucket", "Bucket", names, bucket)),
     card("", rows.length ? table(columns, rows, (row) => `${row.type}/${row.key}`) : nothing),
     hidden && h("p.muted", "The hub's own keys, which start with ~hub/, are not listed. Search by prefix for them, or for keys that sort after them."),
@@ -63,45 +63,22 @@ function preview(row) {
   if (row.type !== "map") return short(row.value);
   const fields = Object.entries(row.value);
   return h("div.chips",
-    fields.slice(0, PREVIEW_FIELDS).map(([name, content]) => h("span.chip", h("span.muted", name), short(content))),
+    fields.slice(0, PREVIEW_FIELDS).map(([name, content]) =>
+      h("span.chip", h("span.muted", name), short(withPlaces(row.key.split(":")[0], name, plain(content))))),
     fields.length > PREVIEW_FIELDS && h("span.muted", `and ${fields.length - PREVIEW_FIELDS} more`));
 }
 
 async function detail(key, query, inHub, mayUndo) {
   const { bucket } = query;
   const why = inHub && key.includes(":") && (await optional(get(`hub/why/${encodeURIComponent(key)}`, { bucket })));
-  const top = back("Keys", href("keys", "", { bucket }));
-  if (why && `${why.entity}:${why.key}` === key) return [top, record(key, why, bucket), await timeline(key, why.version, query, mayUndo)];
+  if (why && `${why.entity}:${why.key}` === key) {
+    const top = back(tableName(why.entity), href("records", why.entity, { bucket }));
+    return [top, record(key, why, bucket), await timeline(key, why.version, query, mayUndo)];
+  }
   const object = await get(`keys/${encodeURIComponent(key)}`, { bucket });
   return [
-    top,
+    back("Keys", href("keys", "", { bucket })),
     heading(key, [`In the bucket ${bucket}, updated live.`, object.ttl != null && ` It expires in ${duration(object.ttl)}.`]),
     Object.entries({ [object.type]: object.value, ...object.others }).map(([type, content]) => card(type, json(content))),
   ];
-}
-
-function record(key, why, bucket) {
-  const systems = [
-    ["System", (row) => row.system],
-    ["Flow", (row) => h("span.mono", row.flow)],
-    ["Status", (row) => badge(row.status)],
-    ["Version", (row) => row.version != null && h("span.mono", typeof row.version === "string" ? row.version : JSON.stringify(row.version))],
-    ["Last sync", (row) => ago(row.last_sync)],
-  ];
-  return [
-    heading(key, "A record of the hub, updated live.",
-      why.state !== "exists" && badge(why.state, "warn"), h("a.button", { href: href("events", "", { record: key, bucket }) }, "Its events")),
-    why.fields.length > 0 && card("Why each field has its value", why.fields.map((each) => explanation(each, bucket))),
-    card("Systems", table(systems, why.systems, (row) => row.flow)),
-    card("Last change", facts({ Changed: ago(why.changed, "by a backfill"), "Correlation id": correlationLink(why.correlation, bucket) })),
-  ];
-}
-
-function explanation(row, bucket) {
-  const edit = ({ source, outcome, time, value: content }) =>
-    h("div.edit", { class: outcome }, badge(outcome), h("strong", source), value(content), h("span.muted", ago(time, "backfill")));
-  return h("div.why", { "data-key": row.field },
-    h("div", h("span.label", row.field), h("span.result", value(row.value)), h("p.muted", "Policy ", h("code", row.policy))),
-    h("div", row.source && edit({ ...row, outcome: "current" }), row.others.map(edit),
-      row.note && h("p.muted", row.note, row.conflict && [" ", h("a", { href: href("conflicts", row.conflict, { bucket }) }, "Resolve it")])));
 }

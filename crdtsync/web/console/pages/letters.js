@@ -3,6 +3,7 @@
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
+import { flowTitle } from "../names.js";
 import { go, href, leave, withQuery } from "../router.js";
 import { bulkButton, selectionColumn } from "../selection.js";
 import {
@@ -48,7 +49,7 @@ export async function letters({ id, may, query: { kind, flow, search, entity, sy
   ];
   return [
     heading("Dead letters", ["Events that could not be read, and writes that a system refused. ",
-      flow && ["Only ", h("span.mono", flow), ". ", h("a", { href: withQuery({ flow: "" }) }, "Show all")]],
+      flow && ["Only ", flowTitle(flow), ". ", h("a", { href: withQuery({ flow: "" }) }, "Show all")]],
       tabs("kind", { "": "All", event: "Quarantine", delivery: "Deliveries" })),
     elsewhere,
     filters(fields),
@@ -71,7 +72,7 @@ function detail(row, bucket, may) {
     heading(`${title} ${row.system}`, advice, correction, may("hub.operate") && controls(row.id, bucket)),
     notice("bad", row.reason),
     card("Details", facts({
-      Flow: row.flow,
+      Flow: row.flow && flowTitle(row.flow),
       Record: row.key && [recordLink(`${row.entity}:${row.key}`, bucket), recordName(row)],
       "Waits for": row.waits_for,
       Attempts: String(row.attempts),
@@ -103,7 +104,7 @@ async function correctEvent(row, bucket) {
 /** The hub delivers an edited record by itself, and a success removes the letter. */
 async function correctRecord(row, bucket) {
   const entity = (await get("hub/entities", { bucket })).items.find((each) => each.name === row.entity);
-  if (!entity) throw new Error(`The hub no longer has the entity ${row.entity}.`);
+  if (!entity) throw new Error(`The hub no longer has the table ${row.entity}.`);
   if (await editRecord(entity, row.key, bucket)) leave(row.id);
 }
 

@@ -34,7 +34,7 @@ function systemBox(system, flows, bucket, here) {
     name: system.name, detail: system.node === here ? type : system.node ? `${type} on ${system.node}` : "no node runs it",
     symbol: ["shopify", "woocommerce"].includes(type) ? "shop" : "system",
     target: href("systems", system.name, { bucket }),
-    figures: { in: perSecond(rate("in")), out: perSecond(rate("out")), lag: number(backlog(system, flows)) },
+    figures: { read: perSecond(rate("in")), written: perSecond(rate("out")), lag: number(backlog(system, flows)) },
     wires: ["in", "out"].filter((way) => own.some((flow) => flow.direction === way))
       .map((way) => ({ moving: rate(way) > 0, reverse: way === "out" })),
   };

@@ -5,11 +5,13 @@ import { bars, legend, sparkline } from "../charts.js";
 import * as cluster from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, duration, milliseconds, number, percent, perSecond, sum } from "../format.js";
+import { flowTitle, withFlowTitles } from "../names.js";
 import { Rates } from "../rates.js";
 import { href } from "../router.js";
 import { action, ago, badge, card, heading, notice, table, tile, toast } from "../ui.js";
 import { partitionNote, subject } from "./conflict.js";
-import { flowControls, flowStatus, lettersLink } from "./flows.js";
+import { derivedCard } from "./derived.js";
+import { FLOW_COLUMNS, flowControls, flowStatus, lettersLink } from "./flows.js";
 import { backlog, map } from "./map.js";
 import { schedulesCard } from "./schedules.js";
 
@@ -47,9 +49,10 @@ export async function overview({ query: { bucket }, hub: known, may }) {
     hub?.first_copy?.length > 0 && card("First copy", copyTable(hub.first_copy)),
     h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),
     status && card(hub ? "Systems and nodes" : "Nodes", map(view), h("span.muted", `as seen from ${status.node}`)),
-    hub && card("Flows", flowTable(view)),
+    hub && card("Flows", flowTable(view), h("span.muted", "Each table on its way from a system to the hub, or from the hub to a system.")),
+    hub && derivedCard(flows, bucket),
     hub && schedulesCard(flows),
-    hub && card("Verification", verificationTable(view)),
+    hub && card("Verification", verificationTable(view), h("span.muted", "The hub compares each system with its own records, and repairs what differs.")),
     hub && card("Last 30 minutes", bars(activity.minutes, (row) => row.minute.slice(11, 16)), legend()),
   ];
 }
@@ -73,8 +76,8 @@ function questionTable(rows, bucket) {
   const waiting = (row) => row.effects.length ? sum(row.effects.map((effect) => effect.rows)) : null;
   const review = (row) => h("a.button.small", { href: href("conflicts", row.id, { bucket }), "aria-label": `Review ${subject(row)}` }, "Review");
   return table([
-    ["Flow", (row) => [h("span.mono", row.flow), partitionNote(row)]],
-    ["What happened", (row) => row.cause],
+    ["Flow", (row) => [flowTitle(row.flow), partitionNote(row)]],
+    ["What happened", (row) => withFlowTitles(row.cause)],
     ["Rows", (row) => number(waiting(row)), "number"],
     ["Opened", (row) => ago(row.time)],
     ["Actions", review, "actions"],
@@ -96,7 +99,7 @@ function copyTable(stages) {
 function list(tone, texts) {
   const more = texts.length - FINDINGS_MAX;
   return texts.length > 0 &&
-    notice(tone, texts.slice(0, FINDINGS_MAX).map((text) => h("p", text)), more > 0 && h("p", `And ${more} more.`));
+    notice(tone, texts.slice(0, FINDINGS_MAX).map((text) => h("p", withFlowTitles(text))), more > 0 && h("p", `And ${more} more.`));
 }
 
 function tracked(label, figure, format, detail, tone) {
@@ -111,7 +114,7 @@ function hubTiles({ flows, activity: { recent } }) {
     tracked("Latency, p95", recent.p95_ms, milliseconds,
       recent.p50_ms == null ? "no recent deliveries" : `source to target; median ${milliseconds(recent.p50_ms)}`,
       recent.p95_ms > 1000 && "warn"),
-    tracked("Freshness", stalest?.freshness, duration, stalest ? `stalest: ${stalest.system} (${stalest.direction})` : "no flow runs"),
+    tracked("Freshness", stalest?.freshness, duration, stalest ? `furthest behind: ${flowTitle(stalest.name, stalest.direction)}` : "no flow runs"),
   ];
 }
 
@@ -120,7 +123,7 @@ function storeTiles({ status: { storage }, members, eventRate }) {
   return [
     tracked("Throughput", eventRate, perSecond, "events written or received"),
     tracked("Nodes up", members.length - down, (up) => `${up} of ${members.length}`, down ? `${down} unreachable` : "all reachable", down && "bad"),
-    tracked("Rows", storage.rows, number, `checkpointed; ${bytes(storage.table_bytes)} on disk`),
+    tracked("Rows", storage.rows, number, `${bytes(storage.table_bytes)} on disk`),
   ];
 }
 
@@ -128,17 +131,16 @@ function lagTile({ members, hub, flows }) {
   const nodes = Math.max(0, ...members.map((member) => member.lag ?? 0));
   const queued = sum(hub?.systems.map((system) => backlog(system, flows)) ?? []);
   const stuck = members.some((member) => member.lag && member.condition !== "up");
-  const detail = flows ? `${number(queued)} in flows${members.length ? `, ${number(nodes)} to nodes` : ""}` : "events that the slowest node lacks";
+  const detail = flows ? (members.length > 1 ? `${number(queued)} wait in flows, ${number(nodes)} for nodes` : "changes that wait") : "events that the slowest node lacks";
   return tracked("Lag", nodes + queued, number, detail, stuck && "warn");
 }
 
 function flowTable({ flows, bucket, mayOperate }) {
   return table([
-    ["Flow", (flow) => h("span.mono", flow.name)],
-    ["Direction", (flow) => flow.direction],
+    ...FLOW_COLUMNS,
     ["State", flowStatus],
     ["Rate", (flow) => perSecond(flow.rate), "number"],
-    ["p95", (flow) => milliseconds(flow.p95), "number"],
+    ["Latency, p95", (flow) => milliseconds(flow.p95), "number"],
     ["Freshness", (flow) => duration(flow.freshness), "number"],
     ["Lag", (flow) => number(flow.lag), "number"],
     ["Dead letters", (flow) => lettersLink(flow, bucket), "number"],
@@ -158,8 +160,7 @@ function verificationTable({ flows, bucket, mayOperate }) {
     return found.size && found.seconds ? `${amount}, ${duration(found.seconds)}` : amount;
   };
   return table([
-    ["Flow", (flow) => h("span.mono", flow.name)],
-    ["Direction", (flow) => flow.direction],
+    ...FLOW_COLUMNS,
     ["State", state],
     ["Last verified", (flow) => ago(flow.verification?.last, flow.verification ? "never" : undefined)],
     ["Records", (flow) => number(flow.verification?.records), "number"],
@@ -173,7 +174,7 @@ function verificationTable({ flows, bucket, mayOperate }) {
 function verifyButton({ name, direction }, bucket) {
   const onclick = action(async () => {
     await post(`hub/flows/${encodeURIComponent(name)}/verify`, null, { wait: 0, bucket });
-    toast("good", `The verification of ${name} is queued.`);
+    toast("good", `The verification of ${flowTitle(name, direction)} is queued.`);
   });
-  return h("button.small", { onclick, "aria-label": `Verify ${name} (${direction})` }, "Verify");
+  return h("button.small", { onclick, "aria-label": `Verify ${flowTitle(name, direction)}` }, "Verify");
 }

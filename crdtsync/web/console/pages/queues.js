@@ -6,11 +6,11 @@ import { count } from "../format.js";
 import { href } from "../router.js";
 import { field, notice, select } from "../ui.js";
 
-/** The fields of a form that filters by text, entity and system. */
+/** The fields of a form that filters by text, table and system. */
 export async function queueFilters(bucket) {
   const [entities, systems] = await Promise.all([get("hub/entities", { bucket }), get("hub/systems", { bucket })]);
-  const names = ({ items }) => ["", ...items.map((each) => each.name)];
-  return [field("search", "Search"), select("entity", "Entity", names(entities)), select("system", "System", names(systems))];
+  const names = ({ items }) => new Map([["", ""], ...items.map((each) => [each.name, each.own_name ?? each.name])]);
+  return [field("search", "Search"), select("entity", "Table", names(entities)), select("system", "System", names(systems))];
 }
 
 const QUEUES = {

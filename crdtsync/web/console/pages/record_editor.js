@@ -2,23 +2,20 @@
 
 import { request } from "../api.js";
 import { h } from "../dom.js";
-import { isNested, largeSize, quoted, runQuery, textOf } from "../results.js";
+import { isNested, KEY, largeSize, quoted, runQuery, textOf } from "../results.js";
+import { columnNote, columnsOf } from "../tables.js";
 import { ask, toast } from "../ui.js";
-import { KEY } from "./record_query.js";
-
-/** An entity's columns: the key, the fields that the hub file lists, and then the others. */
-export function columnsOf(entity, found) {
-  return [...new Set([KEY, ...entity.fields.map((field) => field.name), ...found])];
-}
 
 /** Sends only the fields that the person has changed. Resolves to whether there were any. */
 export async function editRecord(entity, key, bucket) {
   const record = `${entity.name}:${key}`;
   if (entity.derived) throw new Error(`${record} is derived from a query. Edit the records behind it.`);
-  const { columns, rows: [row] } = await runQuery(`select * from ${quoted(entity.name)} where ${KEY} = ?`, [key], bucket);
+  const [columns, { rows: [row] }] = await Promise.all([
+    columnsOf(entity, bucket, true), runQuery(`select * from ${quoted(entity.name)} where ${KEY} = ?`, [key], bucket),
+  ]);
   if (!row) throw new Error(`There is no record ${record}. It may have been deleted or renamed.`);
-  const inputs = columnsOf(entity, columns).filter((name) => name !== KEY).map((name) =>
-    input(name, entity.fields.find((field) => field.name === name), Object.hasOwn(row, name) ? row[name] : null));
+  const inputs = columns.filter((column) => !column.isKey).map((column) =>
+    input(column, entity.fields.find((field) => field.name === column.name), Object.hasOwn(row, column.name) ? row[column.name] : null));
   let saved = false;
   const save = async () => {
     const changed = inputs.filter(({ element, before }) => element.value !== before);
@@ -40,11 +37,12 @@ function obstacle(field, content) {
   return isNested(content) ? "a list or an object" : "";
 }
 
-function input(name, field, content) {
+function input(column, field, content) {
+  const { name } = column;
   const text = field?.pii && content != null ? "***" : textOf(content);
   const locked = obstacle(field, content);
   const attributes = { disabled: Boolean(locked), autocomplete: "off" };
   const element = /[\r\n]/.test(text) ? h("textarea", { ...attributes, rows: 4 }, text) : h("input", { ...attributes, value: text });
-  const note = locked || [field?.type, field?.merge !== "lww" && field?.merge].filter(Boolean).join(", ");
+  const note = locked || [columnNote(column), field && field.merge !== "lww" && `policy ${field.merge}`].filter(Boolean).join(", ");
   return { name, element, before: element.value, label: h("label.field", h("span.label", name, note && ` (${note})`), element) };
 }

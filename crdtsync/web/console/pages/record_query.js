@@ -1,8 +1,8 @@
-// The SQL behind the table of an entity's records. What a user has typed only ever becomes a parameter.
+// The SQL behind the table of records. What a user has typed only ever becomes a parameter.
 
-import { quoted } from "../results.js";
+import { KEY, quoted } from "../results.js";
 
-export const KEY = "_key";
+export const NUMBER_TYPES = ["integer", "float", "decimal"];
 const NUMBER = /^[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i;
 
 /** Matches text anywhere in a column, in any case. `like` knows the case of ASCII letters only. */
@@ -51,16 +51,17 @@ export const CONDITIONS = {
 
 /**
  * The filter for what a person has entered. Throws if numbers would be compared with other text, which SQL
- * takes to be above every number.
+ * takes to be above every number, and if personal data would be compared.
  */
-export function filterFrom({ column, condition, text }, holdsNumbers) {
-  if (condition.endsWith("empty")) return [column, condition, ""];
-  if (!holdsNumbers || condition === "contains") return [column, condition, text];
-  if (!NUMBER.test(text.trim())) throw new Error(`The field ${column} holds numbers. Enter one such as 1234.50.`);
-  return [column, condition, text.trim()];
+export function filterFrom({ name, title, isPersonal }, condition, text, holdsNumbers) {
+  if (condition.endsWith("empty")) return [name, condition, ""];
+  if (isPersonal) throw new Error(`The column ${title} holds personal data, which is encrypted. A filter can only ask whether it is empty.`);
+  if (!holdsNumbers || condition === "contains") return [name, condition, text];
+  if (!NUMBER.test(text.trim())) throw new Error(`The column ${title} holds numbers. Enter one such as 1234.50.`);
+  return [name, condition, text.trim()];
 }
 
-/** The filters in an address: a JSON array of [field, condition, text]. Throws if it is damaged. */
+/** The filters in an address: a JSON array of [column, condition, text]. Throws if it is damaged. */
 export function parseFilters(text) {
   const isFilter = (each) =>
     each.length === 3 && each.every((part) => typeof part === "string") && Object.hasOwn(CONDITIONS, each[1]);
@@ -74,25 +75,35 @@ export function parseFilters(text) {
 }
 
 /**
- * Returns the queries for the matching records and for their number, and the parameters of both.
- * A record matches if it passes all filters, and has each word of `search` in some column.
- * The `personal` columns are masked here too, since a service's write is in clear text until the hub has seen it.
+ * Returns the queries for the matching records and for their number, the parameters of both, and the column by which
+ * they are `sorted`. A record matches if it passes all filters, and has each word of `search` in some column.
+ * Personal columns are masked here too, since a service's write is in clear text until the hub has seen it.
  */
-export function recordQuery(entity, columns, personal, { search, filters, sort, descending }) {
+export function recordQuery(table, columns, { search, filters, sort, descending }) {
   const parameters = {};
   const bind = (text) => {
     const name = `p${Object.keys(parameters).length}`;
     parameters[name] = text;
     return `:${name}`;
   };
-  const source = (name) => (personal.includes(name) ? `iif(${quoted(name)} is null, null, '***')` : quoted(name));
+  const readable = columns.filter((column) => !column.isPersonal);
+  const personal = new Set(columns.filter((column) => column.isPersonal).map((column) => column.name));
+  const source = (name) => (personal.has(name) ? `iif(t.${quoted(name)} is null, null, '***')` : `t.${quoted(name)}`);
+  const hasWord = (word) => {
+    // A float has no trailing zeros, so 3.60 is looked for as a number too.
+    const numbers = NUMBER.test(word) && word.includes(".") ? readable.filter(({ type }) => [...NUMBER_TYPES, "any"].includes(type)) : [];
+    const asText = anyContains(readable.map(({ name }) => source(name)), word, bind), number = numbers.length && bind(word);
+    return `(${[asText, ...numbers.map(({ name }) => `${source(name)} = cast(${number} as real)`)].join(" or ")})`;
+  };
   const tests = [
     ...filters.map(([name, condition, text]) => CONDITIONS[condition](source(name), text, bind)),
-    ...search.split(/\s+/).filter(Boolean).map((word) => anyContains(columns.map(source), word, bind)),
+    ...search.split(/\s+/).filter(Boolean).map((word) => (readable.length ? hasWord(word) : "false")),
   ];
-  const from = `from ${quoted(entity)}${tests.length ? ` where ${tests.join(" and ")}` : ""}`;
+  const from = `from ${quoted(table)} t${tests.length ? ` where ${tests.join(" and ")}` : ""}`;
+  const keys = readable.filter((column) => column.isKey), sorted = readable.find(({ name }) => name === sort) ?? keys[0];
   const direction = descending ? " desc" : "";
-  const order = sort === KEY ? `${KEY}${direction}` : `${source(sort)} collate nocase${direction} nulls last, ${KEY}`;
-  const selected = columns.map((name) => `${source(name)} as ${quoted(name)}`).join(", ");
-  return { rows: `select ${selected} ${from} order by ${order}`, total: `select count(*) as total ${from}`, parameters };
+  const first = sorted ? [`${source(sorted.name)}${sorted === keys[0] ? direction : ` collate nocase${direction} nulls last`}`] : [];
+  const order = [...first, ...keys.filter((column) => column !== sorted).map(({ name }) => source(name)), source(KEY)].join(", ");
+  const selected = [...new Set([...columns.map(({ name }) => name), KEY])].map((name) => `${source(name)} as ${quoted(name)}`).join(", ");
+  return { rows: `select ${selected} ${from} order by ${order}`, total: `select count(*) as total ${from}`, parameters, sorted, descending };
 }

@@ -6,6 +6,7 @@ import { cell, columnKind, downloadCsv, runQuery } from "../results.js";
 import { go, withQuery } from "../router.js";
 import { card, dropdown, empty, heading, notice, table } from "../ui.js";
 import { bucketChoice } from "./keys.js";
+import { firstRows, tableList } from "./table_list.js";
 
 const ROWS_SHOWN = 500;
 
@@ -19,16 +20,27 @@ export async function sql({ query, hub }) {
   const onkeydown = (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) event.target.form.requestSubmit();
   };
+  const [[tables, list], result] = await Promise.all([tableList(bucket, insert), text.trim() && answer(text, bucket)]);
   return [
-    heading("SQL", "One select over the records that you may read. The keys product:… are the table product."),
-    h("form.query", { role: "search", onsubmit },
-      h("textarea.code", {
-        name: "query", "aria-label": "Query", rows: 6, required: true, autofocus: true, spellcheck: "false", autocapitalize: "off",
-        placeholder: "select * from product limit 20", onkeydown,
-      }, text),
-      h("div.filters", dropdown("bucket", "Bucket", names, bucket), h("button.primary", { title: "Ctrl+Enter" }, "Run"))),
-    text.trim() && (await answer(text, bucket)),
+    heading("SQL", "Ask your tables with one select, in SQLite's dialect. It changes nothing."),
+    h("div.sql",
+      h("div.work",
+        h("form.query", { role: "search", onsubmit },
+          h("textarea.code", {
+            name: "query", "aria-label": "Query", rows: 6, required: true, autofocus: true, spellcheck: "false", autocapitalize: "off",
+            placeholder: firstRows(tables[0] ?? { own_name: "product" }), onkeydown,
+          }, text),
+          h("div.filters", names.length > 1 && dropdown("bucket", "Bucket", names, bucket), h("button.primary", { title: "Ctrl+Enter" }, "Run"))),
+        result),
+      list),
   ];
+}
+
+/** Put a name into the query, at the cursor. */
+function insert(name) {
+  const editor = document.querySelector("[name=query]"), { selectionStart: start, selectionEnd: end } = editor;
+  editor.setRangeText(/[\w"]/.test(editor.value[start - 1] ?? "") ? ` ${name}` : name, start, end, "end");
+  editor.focus();
 }
 
 async function answer(text, bucket) {
@@ -41,9 +53,12 @@ async function answer(text, bucket) {
     return h("div", { role: "alert" }, notice("bad", error.message, error.hint && h("p.muted", error.hint)));
   }
   const rows = result.rows.slice(0, ROWS_SHOWN);
-  const columns = result.columns.map((name) => [name, (row) => cell(row[name]), columnKind(rows, name)]);
+  const columns = result.columns.map((name) => [name, (row) => cell(row[name]), columnKind(rows, name), name]);
   const part = rows.length < result.rows.length && ` The first ${number(ROWS_SHOWN)} are shown; the export has all.`;
-  return card("Result", rows.length ? table(columns, rows) : empty("search", "The query has no rows"),
-    h("div.tools", h("span.muted", `${count(result.rows.length, "row")} in ${milliseconds(performance.now() - began)}.`, part),
-      h("button.small", { onclick: () => downloadCsv("query", result) }, "Export CSV")));
+  return [
+    result.warnings && h("div", { role: "alert" }, notice("warn", result.warnings.map((warning) => h("p", warning)))),
+    card("Result", rows.length ? table(columns, rows) : empty("search", "The query has no rows"),
+      h("div.tools", h("span.muted", `${count(result.rows.length, "row")} in ${milliseconds(performance.now() - began)}.`, part),
+        h("button.small", { onclick: () => downloadCsv("query", result) }, "Export CSV"))),
+  ];
 }

@@ -3,10 +3,12 @@
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { duration, number } from "../format.js";
+import { flowTitle, tableName, withFlowTitles } from "../names.js";
 import { href, refresh } from "../router.js";
 import { action, ago, back, badge, card, empty, facts, heading, table } from "../ui.js";
-import { flowControls, flowStatus, lettersLink } from "./flows.js";
+import { FLOW_COLUMNS, flowControls, flowStatus, lettersLink } from "./flows.js";
 import { backlog, flowState } from "./map.js";
+import { policy } from "./record.js";
 import { schedulesCard } from "./schedules.js";
 
 const LEVELS = { ok: "good", warning: "warn", error: "bad" };
@@ -39,7 +41,7 @@ function list(all, bucket) {
       ["System", (system) => h("a", { href: href("systems", system.name, { bucket }) }, system.name)],
       ["Type", (system) => system.type],
       ["State", states],
-      ["Entities", (system) => [...new Set(system.flows.map((flow) => flow.entity))].join(", ")],
+      ["Tables", (system) => [...new Set(system.flows.map((flow) => tableName(flow.entity)))].join(", ")],
       ["Node", (system) => system.node || "none"],
       ["Lag", (system) => number(backlog(system, system.running)), "number"],
       ["Dead letters", (system) => number(system.dead_letters), "number"],
@@ -54,9 +56,8 @@ function detail(system, bucket, mayOperate) {
     heading(system.name, `Type ${system.type}. ${place}`, link("events", "Events"), link("conflicts", "Conflicts"), link("dead-letters", "Dead letters")),
     checkCard(system.name, bucket, mayOperate),
     card("Flows", table([
-      ["Flow", (flow) => h("span.mono", flow.name)],
-      ["Direction", (flow) => flow.direction],
-      ["State", (flow) => [flowStatus(flow), flow.degraded.map((reason) => h("p.muted", reason))]],
+      ...FLOW_COLUMNS,
+      ["State", (flow) => [flowStatus(flow), flow.degraded.map((reason) => h("p.muted", withFlowTitles(reason)))]],
       ["Freshness", (flow) => duration(flow.freshness), "number"],
       ["Lag", (flow) => number(flow.lag), "number"],
       ["Dead letters", (flow) => lettersLink(flow, bucket), "number"],
@@ -94,26 +95,27 @@ function checkCard(name, bucket, mayOperate) {
 function mappingCard(flow, bucket) {
   const code = (text) => text && h("code", text);
   const use = (row) => [row.read && "read", row.written && "written"].filter(Boolean).join(" and ") || "left out";
-  return card(`Mapping of ${flow.name}`, [
+  return card(`Mapping of ${flowTitle(flow.name)}`, [
     facts({
-      Entity: h("a", { href: href("records", flow.entity, { bucket }) }, flow.entity),
-      Resource: code(flow.resource),
+      Table: h("a", { href: href("records", flow.entity, { bucket }) }, tableName(flow.entity)),
+      "In the system": code(flow.resource),
       Key: code(flow.key.join(", ")),
       "One record for each": code([flow.each].flat().join(", ")),
       "Books movements of": code(flow.movements),
-      Where: code(flow.where),
+      "Only where": code(flow.where),
       Transform: code(flow.transform),
       "Transform out": code(flow.transform_out),
       "Creates records": !flow.creates && "no",
       "Passes deletions": !flow.deletes && "no",
-      Fields: flow.by_name && "The flow has no map, so fields have the same name on both sides. Others than those below may pass too.",
+      "In commands": code(flow.name),
+      Fields: flow.by_name && "They have the same names on both sides. Only those with settings of their own are listed.",
     }),
     flow.mapping.length > 0 && table([
       ["Field", (row) => [row.field, row.pii && [" ", badge("personal", "")]]],
       ["In the system", (row) => code(row.expression), "wide"],
       ["Use", use],
       ["Type", (row) => row.type],
-      ["Policy", (row) => (row.order.length ? `${row.merge}: ${row.order.join(" > ")}` : row.merge)],
+      ["Policy", (row) => policy(row.order.length ? `${row.merge}: ${row.order.join(" > ")}` : row.merge)],
     ], flow.mapping, (row) => row.field),
   ], h("span.muted", DIRECTIONS[flow.direction]));
 }

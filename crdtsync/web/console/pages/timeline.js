@@ -3,6 +3,7 @@
 import { get, post } from "../api.js";
 import { h } from "../dom.js";
 import { count, number, timestamp } from "../format.js";
+import { withPlaces } from "../names.js";
 import { action, badge, card, confirm, correlationLink, notice, pager, recordLink, toast, value } from "../ui.js";
 
 const PAGE = 20;
@@ -40,7 +41,7 @@ function entry(change, bucket, mayUndo) {
     h("div.when", h("time", time ? timestamp(time) : ""), h("strong", system),
       badge(amount == null ? (KINDS[kind] ?? kind) : `${kind} ${signed(amount)}`, "")),
     h("div.what",
-      fields ? fields.slice(0, FIELDS_SHOWN).map((field) => difference(field, kind)) : kind !== "erase" && h("p.muted", "Its values are not kept."),
+      fields ? fields.slice(0, FIELDS_SHOWN).map((field) => difference(change.entity, field, kind)) : kind !== "erase" && h("p.muted", "Its values are not kept."),
       change.cause && h("p", keptRow(change)),
       change.other_key && h("p", kind === "rename" ? "From " : "To ", recordLink(`${change.entity}:${change.other_key}`, bucket)),
       more > 0 && h("p.muted", `And ${count(more, "more field")}.`),
@@ -64,13 +65,14 @@ function short(content) {
   return value(text.length > CHARACTERS_SHOWN ? `${text.slice(0, CHARACTERS_SHOWN)}…` : content);
 }
 
-function difference({ field, old, new: next }, kind) {
+function difference(entity, { field, old, new: next }, kind) {
+  const shown = (content) => short(withPlaces(entity, field, content));
   return h("p.difference", h("span.label", field),
-    kind !== "create" && h("del", short(old)), !["create", "delete"].includes(kind) && "→", kind !== "delete" && h("ins", short(next)));
+    kind !== "create" && h("del", shown(old)), !["create", "delete"].includes(kind) && "→", kind !== "delete" && h("ins", shown(next)));
 }
 
 function step(line) {
-  if (line.action === "revert") return difference(line, "update");
+  if (line.action === "revert") return difference(line.entity, line, "update");
   if (line.action === "move") return h("p.difference", h("span.label", line.field), `a movement of ${signed(line.amount)}`);
   return line.action === "restore" ? h("p", "The record is restored.") : notice("bad", "The record is deleted in every system.");
 }
