@@ -97,6 +97,7 @@ nav:
   - Reference:
       - reference/install.md
       - reference/cli.md
+      - reference/console.md
       - reference/settings.md
       - reference/errors.md
       - reference/metrics.md
