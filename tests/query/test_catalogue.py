@@ -92,3 +92,9 @@ def test_a_link_table_needs_no_right_to_the_hubs_rows(secured):  # noqa: F811
         assert column(live.next(60)) == [1, 2, 3]
     with pytest.raises(Denied):
         client.sql("select count(*) from Salary")
+
+
+def test_a_compound_query_with_a_star_is_told_of_the_key(shop):
+    with pytest.raises(QueryError, match="numbers of columns") as caught:
+        shop.sql("select * from product except select 1")
+    assert "includes _key" in caught.value.hint
