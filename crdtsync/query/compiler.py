@@ -193,7 +193,7 @@ class _Compiler(ExpressionCompiler):
             if len(part.outputs) != len(parts[0].outputs):
                 problem = f"The two sides of `{operator}` have different numbers of columns"
                 has_star = part.starred or parts[0].starred
-                raise self.error(node.at, problem, f"`*` includes {KEY}, so name the columns." if has_star else "")
+                raise self.error(node.at, problem, f"`*` includes {KEY}, so name the columns." if has_star else None)
             words += [operator, part.sql]
         compared = max((at + 2 for at, each in enumerate(select.operators) if each != "union all"), default=0)
         for node, part in zip(select.parts[:compared], parts, strict=False):
