@@ -203,8 +203,8 @@ class _Compiler(ExpressionCompiler):
             for at, (name, _) in enumerate(parts[0].outputs)
         ]
         self.operators.needs_wide = self.operators.needs_wide or any(Kind.WIDE in each.kinds for _, each in heading)
-        if select.order:
-            words += ["order by", ", ".join(self._ordering(each, parts, heading) for each in select.order)]
+        if order := self._deciding_terms(select.order, parts):
+            words += ["order by", ", ".join(self._ordering(each, parts, heading) for each in order)]
         if select.limit is not None:
             words += ["limit", self.expression(select.limit, Scope()).sql]
         if select.offset is not None:
@@ -328,6 +328,23 @@ class _Compiler(ExpressionCompiler):
         pairs = [each.operands for each in tests if isinstance(each, Operation) and each.operator == "="]
         plain = [pair for pair in pairs if all(isinstance(side, Column | Literal | Parameter) for side in pair)]
         return [(self.shown(left, scope), self.shown(right, scope)) for left, right in plain]
+
+    def _deciding_terms(self, order: Sequence[Ordering], parts: list[_Part]) -> Sequence[Ordering]:
+        """Leave out personal data that the earlier terms of `order by` determine, since it never breaks a tie."""
+        if not self._has_masks or len(parts) > 1:
+            return order
+        outputs, scope = parts[0].outputs, parts[0].scope
+        deciding: list[Ordering] = []
+        values: list[Compiled] = []
+        for term in order:
+            node = term.expression.operand if isinstance(term.expression, Collate) else term.expression
+            if (position := self._position(node, outputs)) is None:
+                position = _position_of_name(node, outputs)
+            value = self.shown(node, scope) if position is None else outputs[position][1]
+            if not (personal.is_masked(value.type) and personal.tells_rows_apart([*values, value], scope)):
+                deciding.append(term)
+                values.append(value)
+        return deciding
 
     def _ordering(self, ordering: Ordering, parts: list[_Part], heading: Heading) -> str:
         node, suffix = ordering.expression, ordering.direction

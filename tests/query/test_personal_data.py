@@ -40,6 +40,7 @@ def customers():
         "select distinct city, email from customer",
         "select email from customer union select 'x'",
         "select email from customer order by email",
+        "select email from customer order by city, email, _key",
         "select city from customer order by email collate nocase",
         "select length(email) from customer",
         "select substr(email, 1, 2) from customer",
@@ -68,6 +69,8 @@ def test_a_query_that_needs_the_value_is_refused(customers, query):
     [
         ("select count(email) from customer", [2]),
         ("select _key from customer where email is null", ["3"]),
+        ("select _key from customer order by _key desc, email", ["3", "2", "1"]),
+        ("select email e from customer where _key = '1' order by e collate nocase", ["***"]),
         ("select coalesce(lower(email), 'none') from customer order by _key", ["***", "***", "none"]),
         ("select city || ': ' || email from customer where email is not null", ["Graz: ***"] * 2),
         ("select case when _key = '1' then email else '' end from customer order by _key", ["***", "", ""]),
