@@ -164,14 +164,19 @@ def test_install(tmp_path, source):
     """Of the last commit. It needs no network and no compiler: the dependencies are those that the tests run with."""
     if not (ROOT / ".git").exists():
         pytest.skip("this is no clone")
-    subprocess.run(["git", "clone", "--quiet", "--depth=1", ROOT.as_uri(), tmp_path / "clone"], check=True)
+    # A new repository, since pip's partial clone of a shallow one, as CI makes them, may start git without end.
+    (tmp_path / "clone").mkdir()
+    commit = "git init -q && git add . && git -c user.name=test -c user.email=test@example.org commit -qm all"
+    subprocess.run(
+        ["bash", "-ec", f'git -C "$0" archive HEAD | tar x; {commit}', ROOT], cwd=tmp_path / "clone", check=True
+    )
     create, install = FROM_CLONE.splitlines()
     lend = f"echo {sysconfig.get_path('purelib')} > $(echo ~/crdtsync-env/lib/*/site-packages)/lent.pth"
     older_tools = "pip uninstall --quiet --yes setuptools"  # Python 3.11 brings its own, which would hide the lent one
     lines = [create, older_tools, lend, install if source == "clone" else FROM_URL, IN_EACH_TERMINAL]
     lines += ["command -v crdtsync", "crdtsync hub init", "python -c 'import crdtsync; print(crdtsync.__file__)'"]
     variables = environment(
-        HOME=str(tmp_path), URL=(tmp_path / "clone").as_uri(), CRDTSYNC_PURE="1", PYTHONPATH="", PIP_NO_INDEX="1",
+        HOME=str(tmp_path), URL=f"file://localhost{tmp_path}/clone", CRDTSYNC_PURE="1", PYTHONPATH="", PIP_NO_INDEX="1",
         PIP_NO_BUILD_ISOLATION="0", PATH=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
     )  # fmt: skip
     done = subprocess.run(
