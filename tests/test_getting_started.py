@@ -124,7 +124,11 @@ def reader(tmp_path):
 
 
 def test_two_databases(reader):
-    keep_two_databases_in_step(reader).stop()
+    hub = keep_two_databases_in_step(reader)
+    assert "Did you mean 'purchase:TEA'?" in reader.run("! crdtsync hub why purchases:TEA 2>&1")
+    assert f"no such directory in {reader.home}," in reader.run("cd; ! crdtsync hub status 2>&1")
+    hub.stop()
+    assert "Start it with `crdtsync start`" in reader.run("! crdtsync hub status 2>&1")
 
 
 @pytest.mark.long
@@ -136,7 +140,7 @@ def test_the_whole_page(reader):
     shop = reader.start(until="Commands:")
     shop.type(reader.blocks.pop(0))
     hub.stop()
-    hub = reader.start(until=" is ready: ")
+    hub = reader.start(until=in_text("rows written to erp"))
     reader.see()  # the orders
     reader.run()  # changes a price
     wait_for(lambda: shop.type(in_text("list") + "\n"), lambda output: "Teapot  price 26" in output)

@@ -242,13 +242,17 @@ def address_of(node: str) -> str:
         return node
     if not Path(node).is_dir():
         if "/" in node or ":" not in node:
-            raise click.UsageError(f"--node is {node!r}: there is no such directory, and it is not host:port.")
+            setting = "CRDTSYNC_NODE" if node == os.environ.get("CRDTSYNC_NODE") else "--node"
+            where = "" if Path(node).is_absolute() else f" in {Path.cwd()}"
+            raise click.UsageError(
+                f"{setting} is {node!r}: there is no such directory{where}, and it is not host:port."
+            )
         return node
     socket = Path(node) / ADMIN_SOCKET
     if not socket.is_socket():
         raise ConnectionError(
-            f"No node is running in {node}: {ADMIN_SOCKET} is missing. The node may still be starting, "
-            "or it may use another admin address (--admin)."
+            f"No node is running in {node}: {ADMIN_SOCKET} is missing. Start it with `crdtsync start`. "
+            "If you have, it may still be starting, or it may use another admin address (--admin)."
         )
     if not os.access(socket, os.W_OK):
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(socket))

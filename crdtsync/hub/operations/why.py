@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from difflib import get_close_matches
 from typing import TYPE_CHECKING
 
 from crdtsync import errors
@@ -111,6 +112,8 @@ def locate(work: Work, hub: Description, name: str) -> Record:
         hint = f"Its events are dead letters: {', '.join(letters[:5])}." if letters else ""
         if not hint and hub.partitions and prefix not in hub.entities:
             hint = f"If its entity has partitions, name that too, as in {min(hub.partitions)}:{name}."
+        if not hint and rest and prefix not in hub.entities and (close := get_close_matches(prefix, hub.entities, 1)):
+            hint = f"Did you mean {f'{close[0]}:{rest}'!r}?"
         raise NotFound(f"The hub has no record {name!r}.", hint=hint)
     if len(found) > 1:
         raise Rejected(f"Several records have this key: {', '.join(record.name for record in found)}. Name one.")

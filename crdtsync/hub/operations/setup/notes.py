@@ -12,8 +12,8 @@ from crdtsync.hub.operations.setup.targets import Target
 
 KEPT_UNTIL_DECIDED = "Rows that differ from the source's under the same key wait for your decision. Other rows stay."
 GUARDS = (
-    "guard_triggers = true lets the hub alter triggers in {}, so that their effects do not happen again for its own "
-    "writes. `crdtsync hub plan` lists each change."
+    "If you have triggers in {}, the hub alters them so that its own writes do not repeat their effects "
+    "(guard_triggers = true). `crdtsync hub plan` lists each change."
 )
 
 
