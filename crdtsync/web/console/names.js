@@ -59,7 +59,8 @@ export function flowTitle(name, direction) {
 export function withFlowTitles(message) {
   const [, prose, command] = message.match(/^(.*?)(\bcrdtsync hub .*)?$/s);
   const titled = (found, name, direction) => (flowNamed(name) ? flowTitle(name, direction) : found);
-  return prose.replace(/([\w.-]*[\w-])(?: \((in|out)\))?/g, titled) + (command ?? "");
+  const named = prose.replace(/^(?=\S+ is degraded\.)/, "The flow "); // a table's name may be a plural
+  return named.replace(/([\w.-]*[\w-])(?: \((in|out)\))?/g, titled) + (command ?? "");
 }
 
 /** A field's value with its column's decimal places. The hub stores 3.60 as 3.6 if its source has sent that. */
