@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.running import environment
+from tests.cli.running import call, environment
 
 ROOT = Path(__file__).parent.parent
 PAGE = (ROOT / "docs/guide/getting-started.md").read_text()
@@ -107,8 +107,11 @@ def in_text(quoted):
 
 
 def keep_two_databases_in_step(reader):
-    reader.run()  # makes the database
-    assert "5 rows to create" in reader.run()
+    assert reader.run() == reader.blocks.pop(0)  # makes the database
+    (init, plan), start = reader.blocks[0].splitlines(), reader.blocks[1]
+    advice, _, planned = reader.run(f"{init} 2>&1; echo PLAN; {plan}").partition("PLAN")
+    assert plan in advice and start in reader.on_free_ports(advice) and "5 rows to create" in planned
+    reader.blocks.pop(0)
     hub = reader.start(until=in_text("First copy: all 5 rows written to branch"))
     reader.run()  # changes the copy
     reader.see()
@@ -126,6 +129,9 @@ def reader(tmp_path):
 def test_two_databases(reader):
     hub = keep_two_databases_in_step(reader)
     assert "Did you mean 'purchase:TEA'?" in reader.run("! crdtsync hub why purchases:TEA 2>&1")
+    assert "Did you mean 'purchase:TEA'?" in reader.run("! crdtsync hub why purchase:tea 2>&1")
+    again = reader.run(reader.on_free_ports("! crdtsync start data --hub hub.toml --http 127.0.0.1:7420 2>&1"))
+    assert "A node is already running in data." in again and "crdtsync stop --node data" in again
     assert f"no such directory in {reader.home}," in reader.run("cd; ! crdtsync hub status 2>&1")
     hub.stop()
     assert "Start it with `crdtsync start`" in reader.run("! crdtsync hub status 2>&1")
@@ -157,6 +163,8 @@ def test_the_whole_page(reader):
         assert b"<title>crdtsync" in response.read()
     status = reader.blocks.pop(0).rstrip() + " || true"
     wait_for(lambda: reader.run(status), lambda output: in_text("The hub is healthy") in output)
+    arguments = ("hub", "status", "--node", str(reader.home / "crdtsync-tour/data"))
+    wait_for(lambda: call(*arguments, terminal=True).out, lambda output: len(output.splitlines()) == 7)
     assert reader.blocks == []
     hub.stop()
 

@@ -44,9 +44,14 @@ def command(*arguments: str, stdin: str = "", **variables: str) -> Done:
     return Done(done.returncode, done.stdout, done.stderr)
 
 
-def call(*arguments: str) -> Done:
-    """Run a command in this process, which is much faster than `command`."""
-    out, err = io.StringIO(), io.StringIO()
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def call(*arguments: str, terminal: bool = False) -> Done:
+    """Run a command in this process, which is much faster than `command`. Its standard output may be a `terminal`."""
+    out, err = Terminal() if terminal else io.StringIO(), io.StringIO()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
         code = main(list(arguments))
     return Done(code, out.getvalue(), err.getvalue())

@@ -36,6 +36,12 @@ def test_a_table_has_the_querys_names() -> None:
     assert done == (0, "_key  price  since\n1     -4.50  2026-01-31\n2     3.00   -\n", "2 rows\n")
 
 
+def test_a_terminal_shows_only_the_warning_for_a_misspelt_table() -> None:
+    warning = "Warning: No table 'prodcut' has any records. Did you mean 'product'?\n"
+    assert call("sql", "select * from prodcut", terminal=True) == (0, "", warning)
+    assert call("sql", "select * from prodcut") == (0, "_key\n", f"0 rows\n{warning}")
+
+
 def test_csv_is_safe_for_spreadsheets_and_terminals() -> None:
     lines = call("sql", "-o", "csv", "select name, price, since, -1 + 1 from product order by _key").out.splitlines()
     assert lines[:2] == ["name,price,since,'-1 + 1", "'=SUM(A1),-4.50,2026-01-31,0"]

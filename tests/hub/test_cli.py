@@ -28,8 +28,8 @@ class Example:
         self.folder, self.file, self.addresses = folder, str(folder / "hub.toml"), process.addresses
         until(lambda: len(self.sql("shop", "SELECT * FROM items")) == 3, 30)
 
-    def __call__(self, *arguments):
-        return call("hub", *arguments, "--node", self.addresses["clients"])
+    def __call__(self, *arguments, terminal=False):
+        return call("hub", *arguments, "--node", self.addresses["clients"], terminal=terminal)
 
     def json(self, *arguments):
         return json.loads(self(*arguments, "-o", "json").out)
@@ -45,6 +45,23 @@ def test_init_keeps_an_existing_file_and_check_passes(example):
     assert (checked.code, checked.err, checked.out.count(": ok: ")) == (0, "0 errors, 0 warnings.\n", 2)
     missing = call("hub", "check", str(example.folder / "absent.toml"))
     assert (missing.code, "hub init" in missing.out) == (1, True)
+
+
+def test_of_many_flows_a_terminal_shows_those_that_need_attention(example, monkeypatch):
+    def shown(*options):
+        return example("status", *options, terminal=True).out
+
+    assert "VERIFICATION" in shown()
+    monkeypatch.setattr("crdtsync.cli.commands.hub.flows.SHORT_VIEW_ABOVE", 3)
+    until(lambda: "FLOW " not in shown(), 30)
+    _, erp, shop, _, verdict, last = shown().splitlines()
+    assert (erp.split()[0], shop.split()[0]) == ("erp", "shop") and "is healthy" in verdict and "--all" in last
+    assert "VERIFICATION" in shown("--all") and "VERIFICATION" in example("status").out
+    assert len(json.loads(shown("-o", "json"))["flows"]) == 4
+    example("pause", "shop")
+    paused = shown()
+    example("resume", "shop")
+    assert paused.count(" paused ") == 2 and "The hub is degraded" in paused and "erp.product" not in paused
 
 
 def test_status_pause_backfill_report_and_metrics(example):

@@ -49,6 +49,7 @@ every = "5m"
         ('"lww"', '"nowhere:merge"', 5, "Cannot load nowhere:merge"),
         ('"lww"', "{ pii = true }", 5, "needs pii_key"),
         ('"lww"', "lww", 5, "Not valid TOML"),
+        ('"5m"', '"5m"\n[systems.erp]', 25, "delete the second copy"),
         ('["erp"]', '["shop"]', 6, "'shop', which is not a system"),
         ('"10%"', '"ten"', 6, "must be an amount"),
         ('"sqlite"', '"oracle"', 9, "Use one of debezium"),

@@ -168,7 +168,7 @@ class Shell:
         elif self._output != "table":
             plain = ({name: jsonform.encode(value) for name, value in row.items()} for row in rows)
             Printer(self._output).rows(plain, rows.columns)
-        else:
+        elif rows or not (rows.warnings and sys.stdout.isatty()):  # for a misspelt table, the warning says all
             texts = [[_shortened(cell(_readable(value))) for value in row.values()] for row in rows]
             click.echo("\n".join(table(texts, rows.columns, headings_as_given=True)))
             say(f"{len(rows):,} row{'' if len(rows) == 1 else 's'}")

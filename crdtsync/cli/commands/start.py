@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import logging
 import shlex
+import socket
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -14,8 +15,9 @@ import click
 
 from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
 from crdtsync.cli.hub_file import load_hub_file
+from crdtsync.cli.options import ADMIN_SOCKET
 from crdtsync.cli.output import say
-from crdtsync.errors import ConfigError
+from crdtsync.errors import ConfigError, ListenFailed, StoreInUse
 
 if TYPE_CHECKING:
     from crdtsync.daemon.process import Addresses
@@ -95,7 +97,24 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
             announce(service, hub_config, terminal, node, addresses)
 
         log_as(settings.config.name)
-        return run(settings, Path(service.directory), on_ready, log_as, hub_config)
+        try:
+            return run(settings, Path(service.directory), on_ready, log_as, hub_config)
+        except (ListenFailed, StoreInUse) as error:  # the console's port is opened before the directory
+            if not is_running(Path(service.directory)):
+                raise
+            hint = f"To restart it, first run: crdtsync stop --node {shlex.quote(service.directory)}"
+            raise type(error)(f"A node is already running in {service.directory}.", hint=hint) from None
+
+
+def is_running(directory: Path) -> bool:
+    """Return whether a node listens on the directory's admin socket. A killed node leaves the file behind."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(1)
+        try:
+            probe.connect(str(directory / ADMIN_SOCKET))
+        except OSError:
+            return False
+    return True
 
 
 def load_hub(path: Path, serves_http: bool) -> HubConfig:

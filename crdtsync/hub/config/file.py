@@ -60,6 +60,7 @@ FILLED_IN = (
     "restriction",
 )
 DEPTH_MAX = 100  # of tables and lists
+DECLARED_TWICE = "Merge the two sections. If a block was added twice, delete the second copy, with any [[flows]] in it."
 TOO_DEEP = (
     f"Tables or lists are nested more than {DEPTH_MAX} deep. Remove the brackets or dotted keys that are too many."
 )
@@ -97,7 +98,9 @@ def _parse(written: Written, path: Path, additions: Sequence[Addition]) -> HubCo
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         line = re.search(r"at line (\d+)", str(error))
-        raise _error(f"{path}:{line[1] if line else len(text.splitlines())}: Not valid TOML: {error}.") from None
+        place = f"{path}:{line[1] if line else len(text.splitlines())}"
+        remedy = f" {DECLARED_TWICE}" if re.match("Cannot declare .* twice", str(error)) else ""
+        raise _error(f"{place}: Not valid TOML: {error}.{remedy}") from None
     except RecursionError:
         raise _error(f"{path}:{deepest_line(text)}: {TOO_DEEP}") from None
     config = HubConfig(Settings(), {}, {}, [], path, key_lines(text), written=written)

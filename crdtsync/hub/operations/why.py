@@ -114,10 +114,19 @@ def locate(work: Work, hub: Description, name: str) -> Record:
             hint = f"If its entity has partitions, name that too, as in {min(hub.partitions)}:{name}."
         if not hint and rest and prefix not in hub.entities and (close := get_close_matches(prefix, hub.entities, 1)):
             hint = f"Did you mean {f'{close[0]}:{rest}'!r}?"
-        raise NotFound(f"The hub has no record {name!r}.", hint=hint)
+        raise NotFound(f"The hub has no record {name!r}.", hint=hint or _in_another_case(work, places))
     if len(found) > 1:
         raise Rejected(f"Several records have this key: {', '.join(record.name for record in found)}. Name one.")
     return found[0]
+
+
+def _in_another_case(work: Work, places: list[tuple[str, str]]) -> str:
+    """A hint that names a record whose key is the same in upper, lower or title case.  Empty if there is none."""
+    for entity, key in places:
+        for spelling in filter(is_key, (key.upper(), key.lower(), key.title())):
+            if (record := work.record(entity, spelling)).merged.version:
+                return f"Did you mean {record.name!r}?"
+    return ""
 
 
 def _definition(store: State, hub: Description, entity: str) -> Definition:

@@ -96,6 +96,8 @@ def test_a_refusal_says_what_to_do_and_leaves_the_file_alone(site):
     assert "does not have the database of --to" in add(site, "--add", database="sqlite:///other.db").err
     assert site.file.read_text() == before
     assert add(site, "--add").code == 0
+    assert "has this shop already" in add(site, "--add").err
+    site.file.write_text(site.file.read_text().replace(site.shop.url, f"{site.shop.url}/other"))
     assert "has a shop already" in add(site, "--add").err
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import math
+import sys
 import time
 from collections.abc import Iterator
 from datetime import datetime
@@ -20,6 +21,8 @@ from crdtsync.daemon.escape import safe
 if TYPE_CHECKING:
     from crdtsync.hub.store.state import State
 
+SHORT_VIEW_ABOVE = 10  # flows, with each direction counted
+FLOW_COLUMNS = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
 HEALTH_COLUMNS = ("flow", "direction", "verification", "last_verified", "agreed", "source_backlog")
 COPY_COLUMNS = ("first_copy", "rows", "per_second", "time_left")
 SCHEDULE_COLUMNS = ("flow", "direction", "schedule", "last_run", "result", "next_run")
@@ -30,10 +33,13 @@ name_argument = click.argument("name", metavar="FLOW|SYSTEM")
 
 @click.command("status")
 @click.option("--strict", is_flag=True, help="Exit with 1 if the hub is degraded too, as by drift or dead letters.")
+@click.option("--all", "show_all", is_flag=True, help="List every flow, also on a terminal.")
 @functools.partial(with_whole_hub, only_reads=True)
 @output_option
-def status(store: State, output: str, strict: bool) -> int:
+def status(store: State, output: str, strict: bool, show_all: bool) -> int:
     """Show nodes, systems and flows, and what needs attention.
+
+    On a terminal, a hub with many flows shows its systems, and only the flows that need attention or are being copied.
 
     The hub is degraded while it has a warning: data moves, but something may be wrong or late, or needs a person.
     The exit code is 1 if no hub is running, a system has no node, or a flow is failing.
@@ -41,7 +47,8 @@ def status(store: State, output: str, strict: bool) -> int:
     from crdtsync.hub.operations.status import status as status_of
 
     found = status_of(store)
-    Printer(output).one(found, _status_lines(found))
+    is_short = not show_all and sys.stdout.isatty() and len(found["flows"]) > SHORT_VIEW_ABOVE
+    Printer(output).one(found, _short_lines(found) if is_short else _status_lines(found))
     return 0 if found["healthy"] and not (strict and found["warnings"]) else 1
 
 
@@ -56,14 +63,42 @@ def _status_lines(found: Row) -> Iterator[str]:
     if "partitions" in found:
         yield from lines_of(found["partitions"], ("partition", "state", "node", "dead_letters", "open_conflicts"))
         yield ""
-    columns = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
-    yield from lines_of(map(_flow_row, found["flows"]), columns)
+    yield from lines_of(map(_flow_row, found["flows"]), FLOW_COLUMNS)
     yield ""
     yield from lines_of(map(_health_row, found["flows"]), HEALTH_COLUMNS)
     yield ""
     if scheduled := [row for row in found["flows"] if row["schedule"]]:
         yield from lines_of(map(_schedule_row, scheduled), SCHEDULE_COLUMNS)
         yield ""
+    yield from _closing_lines(found)
+
+
+def _short_lines(found: Row) -> Iterator[str]:
+    """For a person at a terminal. Scripts parse `_status_lines`."""
+    systems = (_system_row(system, found["flows"]) for system in found["systems"])
+    yield from lines_of(systems, ("system", "type", "node", "flows", "inbox", "outbound_lag"))
+    yield ""
+    if notable := [row for row in found["flows"] if _is_notable(row)]:
+        yield from lines_of(map(_flow_row, notable), FLOW_COLUMNS)
+        yield ""
+    yield from _closing_lines(found)
+    yield "Add --all to see every flow, with its verification and schedule."
+
+
+def _system_row(system: Row, flows: list[Row]) -> Row:
+    own = [row for row in flows if row["system"] == system["name"]]
+    lags = [row["lag"] for row in own if row["direction"] == "out" and row["lag"] is not None]
+    count = len({row["name"] for row in own})
+    return system | {"system": system["name"], "flows": count, "outbound_lag": max(lags, default=None)}
+
+
+def _is_notable(flow: Row) -> bool:
+    is_copying = flow["backfill"] and flow["backfill"]["state"] != "done"
+    return bool(flow["state"] != "running" or flow["degraded"] or flow["dead_letters"] or flow["dry_run"] or is_copying)
+
+
+def _closing_lines(found: Row) -> Iterator[str]:
+    """The first copy's progress, what is wrong, and the verdict."""
     if found["first_copy"]:
         yield from lines_of(map(_copy_row, found["first_copy"]), COPY_COLUMNS)
         yield ""

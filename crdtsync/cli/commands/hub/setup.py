@@ -63,17 +63,17 @@ def init(
         say(f"Added the shop to {file}." if add else f"Wrote {file}.")
         for note in outcome.notes:
             say(note)
-        _say_next_steps(file, outcome.passwords)
+        _say_next_steps(file, outcome.passwords, is_new=not add)
     elif source is not None or targets or two_way or tables or insecure or add:
         raise click.UsageError("Name the databases with both --from and --to.")
     else:
         say(f"Wrote {', '.join(map(str, write_starter(file, force=force)))}. Next:")
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
-        _suggest_plan_and_start(file)
+        _suggest_plan_and_start(file, is_new=True)
         say("  crdtsync hub why product:A-1      # in another terminal")
 
 
-def _say_next_steps(file: Path, passwords: dict[str, str]) -> None:
+def _say_next_steps(file: Path, passwords: dict[str, str], *, is_new: bool) -> None:
     from crdtsync.hub.operations.check import check as findings_of
 
     findings = [row for row in findings_of(file, environment={**os.environ, **passwords}) if row["level"] != "ok"]
@@ -85,12 +85,14 @@ def _say_next_steps(file: Path, passwords: dict[str, str]) -> None:
         say(f"  export {variable}=...      # the password from the URL, which is not in the file")
     if has_errors:
         say(f"  crdtsync hub check {shlex.quote(str(file))}")
-    _suggest_plan_and_start(file)
+    _suggest_plan_and_start(file, is_new=is_new)
 
 
-def _suggest_plan_and_start(file: Path) -> None:
-    say(f"  crdtsync hub plan {shlex.quote(str(file))}      # what a start would do. It changes nothing")
-    say(f"  crdtsync start data --hub {shlex.quote(str(file))}")
+def _suggest_plan_and_start(file: Path, *, is_new: bool) -> None:
+    """The plan is for the start that follows it. A file that is not new may have run in another directory."""
+    basis = " --node data" if Path("data").is_dir() else " --first-start" if is_new else ""
+    say(f"  crdtsync hub plan {shlex.quote(str(file))}{basis}      # what a start would do. It changes nothing")
+    say(f"  crdtsync start data --hub {shlex.quote(str(file))} --http 127.0.0.1:7420")
 
 
 def _line(finding: dict[str, Any]) -> str:

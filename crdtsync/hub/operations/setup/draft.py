@@ -111,6 +111,8 @@ def add_shop(config: HubConfig, request: Request) -> Outcome:
     path, shop = config.path, shops.shop_address(request.source)
     if shop is None:
         raise Rejected(f"--add takes a shop as --from. To add a database, edit {path}.")
+    if any(map(shop.is_system, config.systems.values())):
+        raise Rejected(f"{path} has this shop already, so there is nothing to add. The file is unchanged.")
     if "shop" in config.spelled_out or shop.name in config.systems:
         raise Rejected(f"{path} has a shop already. Give another its own [systems.NAME], and list it in [shop].")
     system, database = _shop_system(path, shop, request), system_at(request.targets[0], config)

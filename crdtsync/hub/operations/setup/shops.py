@@ -13,7 +13,7 @@ from crdtsync.hub.kit.catalogue import Catalogue
 from crdtsync.hub.operations.errors import Rejected
 from crdtsync.hub.operations.setup.names import NAME_LENGTH_MAX, Names, listed
 from crdtsync.hub.operations.setup.text import Value, assignments
-from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.spec import HubConfig, System
 
 FORMS = "https://shop.example for WooCommerce, or https://NAME.myshopify.com"
 SHOPIFY_DOMAIN = ".myshopify.com"
@@ -56,6 +56,10 @@ class ShopAddress:
         is_usual = self.type == "shopify" and host.endswith(SHOPIFY_DOMAIN)
         place: dict[str, Value] = {"shop": host} if is_usual else {"url": self.url}
         return {"type": self.type, **place, "poll_interval": POLL_INTERVAL, "insecure": insecure}
+
+    def is_system(self, system: System) -> bool:
+        """Whether a system of a hub file is this shop."""
+        return system.type == self.type and system.settings.url.rstrip("/").lower() == self.url.lower()
 
     def credentials(self, environment: Mapping[str, str]) -> dict[str, str]:
         """By key, the variables to take them from.  Raises Rejected if one is missing."""

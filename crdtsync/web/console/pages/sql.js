@@ -6,7 +6,7 @@ import { cell, columnKind, downloadCsv, runQuery } from "../results.js";
 import { go, withQuery } from "../router.js";
 import { card, dropdown, empty, heading, notice, table } from "../ui.js";
 import { bucketChoice } from "./keys.js";
-import { firstRows, tableList } from "./table_list.js";
+import { exampleQuery, tableList } from "./table_list.js";
 
 const ROWS_SHOWN = 500;
 
@@ -21,6 +21,7 @@ export async function sql({ query, hub }) {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) event.target.form.requestSubmit();
   };
   const [[tables, list], result] = await Promise.all([tableList(bucket, insert), text.trim() && answer(text, bucket)]);
+  const placeholder = text ? "" : await exampleQuery(tables, bucket);
   return [
     heading("SQL", "Ask your tables with one select, in SQLite's dialect. It changes nothing."),
     h("div.sql",
@@ -28,7 +29,7 @@ export async function sql({ query, hub }) {
         h("form.query", { role: "search", onsubmit },
           h("textarea.code", {
             name: "query", "aria-label": "Query", rows: 6, required: true, autofocus: true, spellcheck: "false", autocapitalize: "off",
-            placeholder: firstRows(tables[0] ?? { own_name: "product" }), onkeydown,
+            placeholder, onkeydown,
           }, text),
           h("div.filters", names.length > 1 && dropdown("bucket", "Bucket", names, bucket), h("button.primary", { title: "Ctrl+Enter" }, "Run"))),
         result),

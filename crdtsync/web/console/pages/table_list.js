@@ -1,7 +1,7 @@
 // The SQL page's list of tables. A table's columns are loaded when it is opened.
 
 import { h, patch } from "../dom.js";
-import { quoted } from "../results.js";
+import { quoted, runQuery } from "../results.js";
 import { withQuery } from "../router.js";
 import { columnNote, columnsOf, tablesOf } from "../tables.js";
 import { badge, card } from "../ui.js";
@@ -10,6 +10,7 @@ import { badge, card } from "../ui.js";
 const RESERVED = new Set(`all and as between case cast collate cross current_date current_time current_timestamp distinct else escape
   except exists false from full group having in inner intersect is isnull join left limit natural not notnull null on or order right
   select then true union using values when where window with`.split(/\s+/));
+const TABLES_TRIED = 10; // for an example, with a query each
 const opened = new Set(); // the tables that stay open from one query to the next
 
 /** A name as a person would write it in a query: in quotes only if it needs them. */
@@ -17,8 +18,17 @@ function written(name) {
   return /^[a-z_]\w*$/i.test(name) && !RESERVED.has(name.toLowerCase()) ? name : quoted(name);
 }
 
-export function firstRows(table) {
+function firstRows(table) {
   return `select * from ${written(table.own_name)} limit 20`;
+}
+
+/** Resolves to a query of the first table that has rows, or else to one that lists the tables. */
+export async function exampleQuery(tables, bucket) {
+  for (const table of tables.slice(0, TABLES_TRIED)) {
+    const result = await runQuery(`select 1 from ${quoted(table.name)} limit 1`, [], bucket).catch(() => null);
+    if (result?.rows.length) return firstRows(table);
+  }
+  return "show tables";
 }
 
 /** Resolves to the tables, and to a card that lists them. A click on a column calls `insert` with its name. */
