@@ -91,6 +91,7 @@ def test_a_restored_hub_asks_about_a_count_that_it_has_overwritten(site):
 def test_the_answer_about_the_second_of_a_count_leaves_the_count_at_its_time(site):
     second = site.network.clock.time() // 1
     site.count_unseen(800)
+    site.time.sleep(0.1)  # a sale that the hub has in the millisecond of the count is part of it
     site.sell("tied", at=second)
     site.time.may_step = lambda task: True
     site.sell("later")
