@@ -35,7 +35,7 @@ class RequestBudget:
                 turn = max(now, self._free_at, self._held_until)
                 self._free_at = turn + self._interval
             pause(turn - now, self._clock)
-            if self._held_until <= turn:  # else another thread was told to wait meanwhile
+            if self._held_until <= turn:  # else another thread has got a Retry-After meanwhile
                 return
 
     def hold(self, seconds: float) -> None:
