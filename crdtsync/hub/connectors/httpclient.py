@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import io
 import logging
+import socket
 import ssl
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
+from functools import cache
+from typing import Any
 from urllib.parse import urlsplit
 
 from crdtsync.config import is_loopback
@@ -74,8 +78,42 @@ def _for_own_authority() -> ssl.SSLContext:
     return context
 
 
+class _TimedReader(io.RawIOBase):
+    """Applies a socket's timeout to all reads together, since a response that trickles never lets one read time out."""
+
+    def __init__(self, raw: Any, connection: socket.socket) -> None:
+        self._raw, self._connection = raw, connection
+        self._deadline = time.monotonic() + (connection.gettimeout() or 0)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> Any:
+        if (seconds := self._deadline - time.monotonic()) <= 0:
+            raise TimeoutError("timed out")
+        self._connection.settimeout(seconds)
+        return self._raw.readinto(buffer)
+
+    def close(self) -> None:
+        super().close()
+        self._raw.close()
+
+
+@cache
+def _timed_pool(pool: Any) -> Any:
+    """The same class of pool, whose responses are read through a `_TimedReader`, from their first line on."""
+
+    def response(connection: socket.socket, *arguments: Any, **options: Any) -> Any:
+        made = pool.ConnectionCls.response_class(connection, *arguments, **options)
+        made.fp = io.BufferedReader(_TimedReader(made.fp.detach(), connection))
+        return made
+
+    timed = type(pool.ConnectionCls.__name__, (pool.ConnectionCls,), {"response_class": staticmethod(response)})
+    return type(pool.__name__, (pool,), {"ConnectionCls": timed})
+
+
 class HttpClient:
-    """Keeps connections alive, and never retries: the hub does that."""
+    """Keeps connections alive, and never retries: the hub does that.  `timeout` limits the whole of each response."""
 
     def __init__(self, *, timeout: float = 30, ca_file: str = "", cert_file: str = "", key_file: str = "") -> None:
         import urllib3  # not with the module, which a hub between databases loads too
@@ -91,6 +129,8 @@ class HttpClient:
             cert_file=cert_file or None,
             key_file=key_file or None,
         )
+        pools = self.pool.pool_classes_by_scheme
+        self.pool.pool_classes_by_scheme = {scheme: _timed_pool(pool) for scheme, pool in pools.items()}
 
     def request(
         self, method: str, url: str, *,

@@ -103,7 +103,9 @@ class PageReader:
                     self._note_blocked(worker, page.blocked)
                 if method == "stream":
                     self._note_progress(worker, page, until)
-                worker.succeeded()
+                # A poll without a new position starts again after a failure, and may fail at the same later page.
+                if method == "stream" or page.position is not None or not worker.failures:
+                    worker.succeeded()
                 self.unstarted.discard(method)
                 if method == "stream" and not self._pipeline.layouts.standing.alone:
                     yield from self._await_standby(worker, page)

@@ -1,10 +1,12 @@
-"""The TLS checks of the HTTP client."""
+"""The TLS checks and the time limit of the HTTP client."""
 
 import datetime
 import ipaddress
+import socket
 import ssl
 import threading
-from contextlib import closing
+import time
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
 
@@ -64,3 +66,23 @@ def test_an_old_clusters_authority_is_accepted_from_python_3_13_on_and_still_ver
     bare_chain(tmp_path, "127.0.0.2")
     with pytest.raises(Unavailable, match=r"mismatch|doesn't match"):
         status_from_server(tmp_path, tmp_path / "ca.crt")
+
+
+@pytest.mark.parametrize(
+    "start",
+    [b"x-header: ", b"content-length: 1000\r\n\r\n", b"transfer-encoding: chunked\r\n\r\n1;", b"\r\n"],
+    ids=["a header", "a body", "the size of a chunk", "a body without a length"],
+)
+def test_a_response_that_trickles_ends_at_the_timeout(start):
+    def trickle():
+        with server.accept()[0] as connection, suppress(OSError):
+            connection.recv(4096)
+            connection.sendall(b"HTTP/1.1 200 OK\r\n" + start)
+            for _ in range(100):
+                connection.sendall(b"x")
+                time.sleep(0.01)
+
+    with socket.create_server(("127.0.0.1", 0)) as server, closing(HttpClient(timeout=0.25)) as client:
+        threading.Thread(target=trickle, daemon=True).start()
+        with pytest.raises(Unavailable, match="timed out"):
+            client.request("GET", f"http://127.0.0.1:{server.getsockname()[1]}/")

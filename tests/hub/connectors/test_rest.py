@@ -131,6 +131,45 @@ def test_an_update_does_not_overwrite_an_edit_that_the_hub_has_not_seen(rest, co
     assert send(connector, update(record, {"price": Decimal("2.5")}, price=3)).status == "ok"
 
 
+def with_etags(rest, shown='"{}"', after_read=lambda: None):
+    """The API refuses a write unless its `If-Match` is the record's present ETag, in quotes."""
+
+    def answer(request):
+        version = rest.items[1]["at"]
+        if request.headers.get("if-match", f'"{version}"') != f'"{version}"':
+            return 412, {}, {}
+        status, body, _ = rest.serve(request)
+        if len(rest.requests) == 1:
+            after_read()
+        return status, body, {"etag": shown.format(version)}
+
+    rest.answer = answer
+
+
+def test_an_update_does_not_overwrite_an_edit_that_follows_its_read(rest, connect):
+    record = rest.add(sku="A", title="Lamp")
+    with_etags(rest, after_read=lambda: rest.edit(1, title="Edited"))
+    result = send(connect(file(rest)), update(record, title="Desk"))
+    assert (result.status, result.event.data["title"], rest.items[1]["title"]) == ("stale", "Edited", "Edited")
+
+
+@pytest.mark.parametrize("direction", ["both", "out"])
+def test_a_put_keeps_an_edit_of_another_field_that_follows_its_read(rest, connect, direction):
+    connector = connect(file(rest, BY_SKU + 'update = "PUT"', direction=direction))
+    change = update(rest.add(sku="A", title="Lamp", colour="red"), title="Desk")
+    with_etags(rest, after_read=lambda: rest.edit(1, colour="blue"))
+    assert [send(connector, change).status for _ in range(2)] == ["retry", "ok"]
+    assert (rest.items[1]["title"], rest.items[1]["colour"]) == ("Desk", "blue")
+
+
+@pytest.mark.parametrize(("shown", "requests"), [('W/"{}"', 1), ('"{}-proxy"', 2)])
+def test_an_etag_that_can_never_match_does_not_prevent_an_update(rest, connect, shown, requests):
+    record = rest.add(sku="A", title="Lamp")
+    with_etags(rest, shown)
+    assert send(connect(file(rest)), update(record, title="Desk")).status == "ok"
+    assert (rest.items[1]["title"], len(rest.sent("PATCH"))) == ("Desk", requests)
+
+
 def test_a_text_that_looks_like_the_same_number_is_written(rest, connect):
     send(connect(file(rest)), update(rest.add(sku="A", release="1.1"), release="1.10"))
     assert rest.items[1]["release"] == "1.10"

@@ -1,9 +1,12 @@
 """What a running hub makes of a REST API's lost answers, empty answers and webhooks."""
 
+import threading
+
 import pytest
 import urllib3
 
 from crdtsync.hub.operations import letters
+from crdtsync.hub.operations.status import status
 from crdtsync.hub.operations.verify import verify
 from crdtsync.hub.store import state
 from tests.hub.connectors.messaging import RETRY_SOON
@@ -91,3 +94,29 @@ def test_a_regular_verification_finds_a_deletion_behind_many_small_pages(hub, re
     running = ready(hub(file(rest, f"{BY_SKU}{TITLE}verify_every = 0.2", direction="in")))
     del rest.items[60]
     until(lambda: len(titles(running.node)) == 59, SECONDS)
+
+
+@pytest.mark.parametrize("page", ["first", "second"])
+def test_a_poll_that_hangs_is_reported_until_one_is_complete(hub, rest, page):
+    for number in range(7):
+        rest.add(sku=f"S{number}", title="Lamp")
+    system = 'poll_interval = "50ms"\ntimeout = "500ms"'
+    running = ready(hub(file(rest, f"{BY_SKU}{TITLE}verify_every = 0", direction="in", system=system)))
+    released, hung = threading.Event(), []
+
+    def hang(request):
+        if page == "first" or "after" in request.query:
+            hung.append(request)
+            released.wait(SECONDS)
+        return rest.serve(request)
+
+    rest.answer = hang
+    try:
+        until(lambda: not status(running.pipeline.state)["healthy"], SECONDS)
+        count = len(hung)
+        while len(hung) < count + 3:
+            assert "timed out" in " ".join(status(running.pipeline.state)["problems"])
+            released.wait(0.1)
+    finally:
+        released.set()
+    until(lambda: status(running.pipeline.state)["healthy"], SECONDS)

@@ -7,10 +7,12 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.operations.plan import plan
 from crdtsync.hub.store import state
-from tests.hub.connectors.messaging import RETRY_SOON
+from tests.hub.connectors.messaging import RETRY_SOON, connect  # noqa: F401
 from tests.hub.connectors.rest_api import rest  # noqa: F401
+from tests.hub.connectors.test_rest import LOCAL, file, scan
 from tests.hub.contract import SECONDS
 from tests.hub.helpers import ready, rows
 from tests.system.integration.waiting import until
@@ -96,6 +98,26 @@ def test_a_first_start_that_could_double_records_asks(shop):
     assert "no record with `email`" in errors(shop.plan(shop.file(MATCH).replace('"mail"', '"email"')))
     shop.run("DELETE FROM customers")
     assert creations(shop.plan(shop.file())) == {"shop": 2, "crm": 0}
+
+
+@pytest.mark.parametrize("good_answers", [0, 2])
+def test_an_empty_answer_to_a_bad_token_does_not_end_the_comparison(rest, connect, good_answers):
+    """With two good answers, the token expires after the first page of the comparison."""
+    connector = connect(file(rest, "", LOCAL + 'match = "sku"'))
+    connector.existing_records = lambda flow: [("ours", {"sku": "S6"})]
+    for number in range(7):
+        rest.add(sku=f"S{number}")
+    rest.answer = lambda request: rest.serve(request) if len(rest.requests) <= good_answers else (200, [], {})
+    with pytest.raises(Unavailable, match="Check the credentials"):
+        scan(connector)
+    rest.answer = rest.serve
+    assert [event.data["id"] for event in scan(connector)] == [*(f"outside-{id}" for id in range(1, 7)), "ours"]
+
+
+def test_an_api_that_is_really_empty_starts_once_the_file_says_so(shop):
+    shop.rest.items.clear()
+    assert "shares_records = false" in errors(shop.plan(shop.file(MATCH)))
+    assert creations(shop.plan(shop.file(MATCH, "shares_records = false"))) == {"shop": 0, "crm": 2}
 
 
 def test_match_needs_a_field_that_the_flow_has(shop):

@@ -58,13 +58,15 @@ class ExistingRecords:
     def _compare(self) -> None:
         flow = self._flow
         could_double = self._paths or (self._is_two_way and flow.backfill)
-        if not (flow.options.shares_records and could_double) or self._resource.first_record() is None:
+        if not (flow.options.shares_records and could_double):
             return
+        self._require_records()
         with closing(sqlite3.connect("")) as db:
             db.executescript("CREATE TABLE keys (name, mark); CREATE TABLE ids (name PRIMARY KEY, mark);")
             if db.executemany("INSERT INTO keys VALUES (?, ?)", self._hub_marks()).rowcount < 1:
                 return
             db.executemany("INSERT OR REPLACE INTO ids VALUES (?, ?)", self._api_marks())  # two pages may have one
+            self._require_records()  # the token may have expired between two pages
             if db.execute("SELECT count(*) > 0 AND count(mark) = 0 FROM ids").fetchone()[0]:
                 raise self._resource.poller.failure(
                     f"lists no record with `{'` and `'.join(self._paths.values())}`, so none could be paired. Correct "
@@ -72,6 +74,13 @@ class ExistingRecords:
                 )
             count = sum(self._claim(key, id) for key, id in db.execute(PAIRS))
         log.info("%s: records that %s has in common with the hub: %d", flow.name, flow.system, count)
+
+    def _require_records(self) -> None:
+        if self._resource.first_record() is None:
+            raise self._resource.poller.failure(
+                "lists no records. Check the credentials, since some APIs answer a bad token like this, and their "
+                f"records would be doubled. If it really has none, set shares_records = false in {self._flow.name}"
+            )
 
     def _hub_marks(self) -> Iterator[tuple[str, str | None]]:
         flow = self._flow

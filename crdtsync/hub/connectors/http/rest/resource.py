@@ -37,6 +37,7 @@ class Reading(NamedTuple):
     id: str
     record: Record | None  # None: it has answered that there is none
     time: float
+    etag: str = ""  # only a strong one, since `If-Match` takes no other
 
 
 class Resource:
@@ -95,7 +96,8 @@ class Resource:
             raise (Unavailable if is_about_all else Unreadable)(message, retry_after=response.retry_after)
         if (record := self.record_in(response)) is None or self.id_of(record) != id:
             raise Unreadable(f"{where} did not send the record with that id. Check `read`, `record` and `id_field`.")
-        return Reading(id, record, asked)
+        etag = response.headers.get("etag", "")
+        return Reading(id, record, asked, "" if etag.startswith("W/") else etag)
 
     def record_at(self, call: Call, url: str, key: str) -> Record | None:
         """For a `find` that answers with one record, or with 404.  Raises Unavailable."""

@@ -246,21 +246,26 @@ class Writer:
         """None if the record has to be created."""
         is_partial = self._calls.update.method != "PUT" if self._options.partial is None else self._options.partial
         is_nested = any(isinstance(value, dict) for value in write.changed.values())
-        present = None
+        present, etag = None, ""
         if self._calls.read and (self._is_read or is_nested or not is_partial):
             reading = self._resource.read(id)
             if reading.record is None:
                 return self._gone(write, reading)
             if result := self._without_request(write, reading):
                 return result
-            present = reading.record
+            present, etag = reading.record, reading.etag
         if not is_partial:
             base = self._whole(write) if present is None else present
         else:
             nested = {path[0] for text in self._paths if len(path := expressions.plain_path(text) or ()) > 1}
             base = {name: value for name, value in (present or {}).items() if name in nested & write.changed.keys()}
-        asked = time.time()
-        response = self._resource.send(self._calls.update, id, overlaid(base, write.changed, self._paths))
+        asked, record = time.time(), overlaid(base, write.changed, self._paths)
+        response = self._resource.send(self._calls.update, id, record, {"if-match": etag} if etag else None)
+        if etag and response.status == 412:
+            if (reading := self._resource.read(id)).etag != etag:
+                result = None if reading.record is None else self._without_request(write, reading)
+                return result or Result("retry", f"The record {id} has changed between the hub's read and its write.")
+            response = self._resource.send(self._calls.update, id, record)  # the ETag is not the API's, but a proxy's
         if 200 <= response.status < 300:
             return self._applied(id, self._resource.record_in(response))
         if response.status not in GONE:
