@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING
 from crdtsync.hub.commit.batches import Committer
 from crdtsync.hub.commit.forks import Forks
 from crdtsync.hub.config.routes import Route, compile_routes
+from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.core.layouts import Layouts
 from crdtsync.hub.core.lock import FairLock
 from crdtsync.hub.core.signals import WritesInFlight
@@ -89,6 +90,14 @@ class Pipeline:
     def merging(self) -> bool:
         return self.layouts.standing.merging
 
+    @property
+    def follows_links(self) -> bool:
+        """Whether the node that merges looks for edits that were stored without a merge.
+
+        With leases a lone hub does too, since it can get the lease of a system before the one for merging.
+        """
+        return not self.layouts.standing.alone or self.config.hub.coordination != "majority"
+
     @contextmanager
     def work(self) -> Iterator[Work]:
         """A unit of work.  At its end, the records that it touched go through the merge and commit stages.
@@ -140,7 +149,9 @@ class Pipeline:
             self.mergers[record.entity].merge(work, record)
 
     def _leave_unmerged(self, record: Record) -> None:
-        """Mark the record's edits for the node that merges."""
+        """Mark the record's edits for the node that merges.  Raises Unavailable if that would never find them."""
+        if record.dirty and not self.follows_links:
+            raise Unavailable("The hub is not merging at the moment. It reads these changes again once it is.")
         for prefix in record.dirty:
             link = record.links[prefix]
             waiting = link.traces if self.spans and link.unmerged not in record.merged.inputs.values() else []

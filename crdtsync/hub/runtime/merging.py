@@ -60,7 +60,7 @@ def workers(pipeline: Pipeline, context: WorkerContext, exchange: Exchange | Non
         if pipeline.state.rows.get(state.POLICIES + entity) is None:
             pipeline.state.rows.put(state.POLICIES + entity, _rules(pipeline, entity))
         found.append(Worker(context, f"records/{entity}", partial(_follow_records, pipeline, entity), lane=LANE))
-        if not pipeline.layouts.standing.alone:  # otherwise every link is merged as it is written
+        if pipeline.follows_links:  # otherwise every link is merged as it is written
             found.append(Worker(context, f"links/{entity}", partial(_follow_links, pipeline, entity), lane=LANE))
         if pipeline.config.entities[entity].sql:
             from crdtsync.hub.derived.deriver import derive  # only a hub that has one loads the query's modules

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub.commerce.actions.starts import note_starts
 from crdtsync.hub.commerce.deliveries import extend
@@ -302,7 +304,10 @@ class Hub:
         self.pipeline.change_log.keeps_values = format >= 2
         if not alone:
             self.pipeline.change_log.leave_overtaken_segments()
-        self.pipeline.layouts.take_standing(Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE})))
+        standing = Standing(format, MERGE in roles, alone, frozenset(roles - {MERGE}))
+        if self._coming is not None:  # the roles stay this node's, so the tasks that are ending still merge their pages
+            standing = replace(self.pipeline.layouts.standing, format=format, alone=alone)
+        self.pipeline.layouts.take_standing(standing)
         for role in starting:
             self._held[role] = self._workers(role)
             for worker in self._held[role]:

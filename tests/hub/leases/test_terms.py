@@ -3,11 +3,15 @@
 import time
 from types import SimpleNamespace
 
+import pytest
+
 from crdtsync.hub import parse
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.leases.coordinator import Session, View
 from crdtsync.hub.runtime.coordination import ByLeases, ByMajority
+from crdtsync.hub.runtime.roles import MERGE
 from crdtsync.hub.store import state
+from tests.hub.helpers import until
 from tests.hub.leases.support import hub_file, in_etcd
 
 
@@ -51,3 +55,23 @@ def test_a_session_is_renewed_only_while_heartbeats_are_stored(crdtsync_cluster,
     assert "has stored no heartbeat for over 60 s" in rule.workers()["leases"]["error"]
     store.rows.put(state.HEARTBEATS + node.name, {"time": 2})
     assert reach_renewed_at(63) == [1]
+
+
+@pytest.mark.parametrize("coordination", ["", in_etcd("http://127.0.0.1:1")], ids=["majority", "leases"])
+def test_a_lone_hub_that_runs_a_system_before_it_merges_loses_nothing(hub, systems, monkeypatch, coordination):
+    """A slow coordinator grants one lease after the other."""
+    withheld = {MERGE}
+
+    class OneAfterTheOther(ByMajority):
+        def terms(self, running, ending):
+            return {role: term for role, term in super().terms(running, ending).items() if role not in withheld}
+
+    monkeypatch.setattr("crdtsync.hub.runtime.runner.coordination_for", OneAfterTheOther)
+    monkeypatch.setattr("tests.hub.conftest.needs_threads", lambda _: False)
+    running, erp = hub(hub_file(coordination)), systems["erp"]
+    rows, position = running.pipeline.state.rows, f"{state.POSITIONS}erp/stream"
+    until(lambda: rows.get(position) is not None)
+    erp.put("K", x=1)
+    until(lambda: rows.get(position) == len(erp.log) or running.workers()["stream/erp"]["failures"])
+    withheld.clear()
+    until(lambda: systems["shop"].get("K", "x") == 1)

@@ -14,7 +14,7 @@ import pytest
 import crdtsync
 from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.operations.actions import forget
-from crdtsync.hub.store.state import State
+from crdtsync.hub.store.state import BACKFILLS, State
 from tests.cli.running import call, started
 from tests.hub.servers import sample
 from tests.hub.whole_databases.databases import Postgres
@@ -80,11 +80,16 @@ def commits(lake):
 
 
 def changes_of_first_track(directory):
-    """From the hub's change log: each number, with the source's transaction."""
+    """From the hub's change log: each number, and whether the source's first copy has brought it."""
     with crdtsync.open(directory) as node:
-        changes = [entry.change for entry in ChangeLog(State(node)).entries("track", mentioning=["1"])]
-    changes.sort(key=lambda change: change.version)
-    return [(change.new["milliseconds"], change.transaction) for change in changes if change.key == "1"]
+        store = State(node)
+        entries = [entry for entry in ChangeLog(store).entries("track", mentioning=["1"]) if entry.change.key == "1"]
+        (copied_at,) = (row["finished"] for flow, row in store.rows.items(BACKFILLS) if flow.endswith(".track"))
+    entries.sort(key=lambda entry: entry.change.version)
+    return [
+        (entry.change.new["milliseconds"], not entry.change.transaction and entry.committed <= copied_at)
+        for entry in entries
+    ]
 
 
 def differing(database, lake):
@@ -141,8 +146,8 @@ def test_polars_reads_the_rows_and_sums_of_the_source_after_kills(tmp_path, writ
     first_track, logged = versions().filter(polars.col("track_id") == 1), changes_of_first_track(tmp_path / "data")
     assert first_track["milliseconds"].to_list() == [number for number, _ in logged] and logged[-1][0] == sold[-1]
     # Only the source's first copy passes over versions: it reads the row as it is, which can be ahead of the log.
-    assert all(later == number + 1 for (number, _), (later, transaction) in pairwise(logged) if transaction)
-    assert sum(not transaction for _, transaction in logged) <= 2 and len(logged) > len(sold) / 2
+    assert all(later == number + 1 for (number, _), (later, is_copied) in pairwise(logged) if not is_copied)
+    assert sum(is_copied for _, is_copied in logged) <= 2 and len(logged) > len(sold) / 2
     assert all(one[1] == other[0] for one, other in pairwise(first_track.select("_valid_from", "_valid_to").rows()))
 
 

@@ -6,6 +6,8 @@ import pytest
 
 import crdtsync.hub
 from crdtsync.errors import ConfigError
+from crdtsync.hub.inbound.gaps import Gaps
+from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.new_tables.helper_tables import is_helper
 from crdtsync.hub.operations import actions
 from crdtsync.hub.operations.description import describe
@@ -148,6 +150,30 @@ def test_a_table_that_no_hub_has_seen_arrive_follows(site, has_run):
     write_note(source, "a", "ann")
     site.start()
     has(target, NAMES, [("a", "ann")])
+
+
+@pytest.mark.parametrize("hubs", [1, pytest.param(2, marks=long)])
+def test_the_page_that_is_under_way_when_the_tasks_end_arrives_whole(virtual_cluster, hub, site, monkeypatch, hubs):
+    source, target = site.prepare(options=[])
+    nodes = list(virtual_cluster(hubs))
+    site.edit('type = "sqlite"', f'type = "sqlite"\nnodes = {[node.name for node in nodes]}')
+    running, *_ = (hub(site.file.read_text(), node=node) for node in nodes)
+    has(target, "SELECT name FROM customer", [("ann",)])
+    screen, times = Gaps.screen, []
+
+    def screen_while_a_table_is_added(gaps, events):
+        monkeypatch.setattr(Gaps, "screen", screen)
+        times.extend(event.time for event in events)
+        add_notes(source)
+        until(lambda: not running.roles, 60)
+        return screen(gaps, events)
+
+    monkeypatch.setattr(Gaps, "screen", screen_while_a_table_is_added)
+    source.run("INSERT INTO customer (name) VALUES ('bob')", "UPDATE customer SET name = 'eve' WHERE name = 'ann'")
+    has(target, "SELECT * FROM note", [])
+    has(target, "SELECT name FROM customer ORDER BY id", [("eve",), ("bob",)])
+    changes = list(ChangeLog(running.pipeline.state).changes("customer"))
+    assert [each.time for each in changes[1:]] == times, "a later merge would lose what the events say about them"
 
 
 @pytest.mark.threads
