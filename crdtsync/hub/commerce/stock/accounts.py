@@ -110,16 +110,24 @@ class Accounts:
             account.add_doubt(level - target, now)
         return account
 
+    def of_creation(self, record: Record, link: Link, name: str, level: int) -> Account:
+        """For a product that the hub creates with this level, and that may sell before the hub has the answer.
+
+        Orders from before the count can only be those of a product that the shop has had all along.
+        """
+        counted = max(map(record.merged.time_of, self._route.offers[name].ledgers))
+        return Account(level, basis_of(record, link, name), math.floor(max(counted, 0)), 0)
+
     def book(self, work: Work, record: Record, name: str, amount: int, since: float, at: float) -> dict[str, ByField]:
         """See `Account.book`.  Returns the row, if it has changed.  The caller writes it."""
-        accounts = self.follow(work, record)
+        accounts, link = self.follow(work, record), work.link(record, self._route.link_prefix)
+        if (intent := link.intent) and intent.creates and type(level := intent.values.get(name)) is int:
+            accounts.setdefault(name, self.of_creation(record, link, name, level))
         if name not in accounts or not (account := accounts[name]).book(amount, since, at, work.clock.time()):
             return {}
         if self._route.traits.overwrites_levels:
-            intent = work.link(record, self._route.link_prefix).intent
-            if (intent and name in intent.values) or any(
-                -WRITE_SECONDS <= at - each < 1 for each in account.written_at
-            ):
+            is_being_written = intent is not None and not intent.creates and name in intent.values
+            if is_being_written or any(-WRITE_SECONDS <= at - each < 1 for each in account.written_at):
                 account.suspect("erased", abs(amount), work.clock.time())
         return {self.row_key(record): accounts}
 

@@ -93,10 +93,22 @@ class LevelWrites:
                 if self._route.traits.overwrites_levels:
                     second = int((result.event and result.event.time) or now)
                     accounts[name].written_at = [*accounts[name].written_at[1 - WRITES_MAX :], second]
+            elif intent.creates and type(sent) is int and _may_have_created(intent, result):
+                account = accounts.setdefault(name, self.accounts.of_creation(record, link, name, sent))
+                account.basis = basis_of(record, link, name)
+                if type(found) is int and found != sent:  # by sales, or because the shop had the product already
+                    account.add_doubt(found - sent, now)
+            elif intent.creates:
+                accounts.pop(name, None)
             elif result.status == "ok" and not intent.failed and found == sent:
                 accounts[name] = Account(sent, basis_of(record, link, name), math.floor(link.synced), 0)
             self.accounts.save(work, record)
         self.note(record.key, self.accounts.follow(work, record))
+
+
+def _may_have_created(intent: Intent, result: Result) -> bool:
+    """A first attempt is stale if it finds the product.  One that was rejected may have created a part of it."""
+    return result.status != "stale" or result.overtaken or intent.failed
 
 
 def _note_write(account: Account, intent: Intent, result: Result, change: int, found: int | None, now: float) -> None:
