@@ -6,6 +6,7 @@ callers can write or read piece by piece, with a few chunks in memory.  No error
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 import tempfile
@@ -176,7 +177,7 @@ def open_plaintext(path: str | os.PathLike[str], keys: Keys) -> BinaryIO:
 
 @contextmanager
 def whole_plaintext(file: BinaryIO, name: str, keys: Keys) -> Iterator[BinaryIO]:
-    """Yield `file`, or if it is encrypted all its plaintext, in a temporary file without a name.
+    """Yield `file`, or if it is encrypted all its plaintext, none of which is written to a disk.
 
     It is for readers that seek, or must not begin a file that is cut short. A pipe counts as encrypted if there are
     `keys`. Raises CannotDecrypt, OSError.
@@ -186,16 +187,16 @@ def whole_plaintext(file: BinaryIO, name: str, keys: Keys) -> Iterator[BinaryIO]
         return
     if not keys:
         raise _needs_identity(name)
-    with tempfile.TemporaryFile() as copy:
-        source, output = _Watched(file), _Watched(copy)
+    with tempfile.TemporaryFile() as temporary:
+        copy = _Spool(temporary)
+        source, output = _Watched(file), _Watched(cast(BinaryIO, copy))
         try:
             _library().decrypt_io(source, output, list(keys))
         except Exception as error:
             raise source.error or output.error or _explained(name, error) from None
         if output.error is not None:
             raise output.error
-        copy.seek(0)
-        yield copy
+        yield cast(BinaryIO, io.BufferedReader(copy))
 
 
 def _needs_identity(name: str) -> CannotDecrypt:
@@ -237,6 +238,56 @@ class _Watched:
         except BaseException as error:
             self.error = self.error or error
             raise
+
+
+class _Spool(io.RawIOBase):
+    """Is written from start to end, and then read at any position, which the library cannot do with an age file.
+
+    Each whole chunk goes to `file`, encrypted by itself with a key that exists only in memory. The rest is not stored.
+    """
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file, self._age = file, _library()
+        self._recipient, self._identity = new_key_pair()
+        self._offsets, self._rest = [0], bytearray()  # where each chunk begins in `file`, and where the last ends
+        self._position, self._last_read = 0, (-1, b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def write(self, data: Any) -> int:
+        self._rest += data
+        while len(self._rest) >= CHUNK:
+            self._file.write(self._age.encrypt(bytes(self._rest[:CHUNK]), [self._recipient]))
+            self._offsets.append(self._file.tell())
+            del self._rest[:CHUNK]
+        return len(data)
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        position = offset + (0, self._position, (len(self._offsets) - 1) * CHUNK + len(self._rest))[whence]
+        if position < 0:
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        self._position = position
+        return position
+
+    def readinto(self, buffer: Any) -> int:
+        number, start = divmod(self._position, CHUNK)
+        data = self._chunk(number)[start : start + len(buffer)]
+        buffer[: len(data)] = data
+        self._position += len(data)
+        return len(data)
+
+    def _chunk(self, number: int) -> bytes | bytearray:
+        if number >= (count := len(self._offsets) - 1):
+            return self._rest if number == count else b""
+        if self._last_read[0] != number:
+            start, end = self._offsets[number : number + 2]
+            self._file.seek(start)
+            self._last_read = number, self._age.decrypt(self._file.read(end - start), [self._identity])
+        return self._last_read[1]
 
 
 class _Pipe:

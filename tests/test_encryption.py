@@ -66,6 +66,16 @@ def test_it_streams(keys):
     assert "crdtsync-age" not in [thread.name for thread in threading.enumerate()]
 
 
+def test_a_reader_can_seek_although_no_plaintext_is_on_disk(keys, monkeypatch, tmp_path):
+    monkeypatch.setattr("tempfile.TemporaryFile", lambda: (tmp_path / "copy").open("w+b"))
+    content = b"".join(b"secret %d\n" % number for number in range(50_000))
+    with encryption.whole_plaintext(io.BytesIO(encrypted(content, keys[0])), "f", keys[1]) as file:
+        assert b"secret" not in (tmp_path / "copy").read_bytes()
+        assert file.seek(0, os.SEEK_END) == len(content)
+        for start in 2 * encryption.CHUNK - 5, 7, encryption.CHUNK, len(content) - 3, len(content) + encryption.CHUNK:
+            assert (file.seek(start), file.read(300_000)) == (start, content[start : start + 300_000])
+
+
 def test_a_file_that_is_cut_or_changed_anywhere_is_an_error(keys):
     whole = encrypted(bytes(3 * 65_536), keys[0])
     flipped = whole[:70_000] + bytes([whole[70_000] ^ 1]) + whole[70_001:]

@@ -533,6 +533,13 @@ class Connector:
         """
         raise NotImplementedError
 
+    def delete_old_files(self, flow: Flow) -> None:
+        """Delete the files that keep a flow's replaced rows, and change no present row.
+
+        The hub calls it for a derived entity, once it has delivered the effects of an erasure in one of its sources.
+        """
+        raise NotImplementedError
+
     def count(self, flow: Flow, at_most: int) -> int:
         """The number of rows in a flow's resource, whatever its `where`.  It may stop counting at `at_most`."""
         raise NotImplementedError

@@ -191,7 +191,7 @@ def run_import(
             save(resume, position)
             if position.line:
                 say(f"Resuming after {source.table.unit} {position.line:,}, as recorded in {resume}.")
-        total = os.fstat(stream.fileno()).st_size if stream.seekable() and source.table.plain else None
+        total = stream.seek(0, os.SEEK_END) if stream.seekable() and source.table.plain else None
         with Progress("Importing", "Imported", total, position.end) as progress:
             save_position = (lambda at: save(resume, at)) if resume is not None else (lambda at: None)
             Importer(client, position, save_position, progress.update).run(lines_of(source, position))

@@ -8,6 +8,7 @@ from functools import cache
 import msgspec
 
 from crdtsync.hub.config.stock import stock_flows
+from crdtsync.hub.connector import Connector
 from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.extension import Extension, Traits
 from crdtsync.hub.kit.shares import Share
@@ -46,6 +47,7 @@ class Route:
     plain_rules: Rules | None
     share: Share | None = None  # in a partition, the records that it has
     keeps_versions: bool = False  # it delivers every change to a table of versions; see `Connector.keeps_versions`
+    purges: bool = False  # it brings a derived entity's present rows to a system that has `delete_old_files`
 
     @property
     def is_comparable(self) -> bool:
@@ -92,8 +94,14 @@ def compile_routes(config: HubConfig, cipher: Cipher | None, store: state.State 
             plain_rules=None if restriction is None else Rules(policies, history),
             share=flow.own_keys,
             keeps_versions=flow.deliver == "changes" and connector.keeps_versions(flow),
+            purges=bool(config.entities[flow.entity].sql) and _can_purge(connector, flow),
         )
     return routes
+
+
+def _can_purge(connector: type[Connector], flow: Flow) -> bool:
+    has_present_rows = flow.deliver == "state" and flow.deletes and not (flow.dry_run or connector.keeps_versions(flow))
+    return has_present_rows and connector.delete_old_files is not Connector.delete_old_files
 
 
 def _offers(config: HubConfig, flow: Flow, fields: Fields) -> dict[str, Offer]:

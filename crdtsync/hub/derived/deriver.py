@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from typing import Any
 
 from crdtsync.errors import QueryError
 from crdtsync.hub.config.derived import fingerprint
@@ -13,6 +14,7 @@ from crdtsync.hub.derived.outlet import PartitionUnavailable
 from crdtsync.hub.derived.sources import LogLost
 from crdtsync.hub.derived.verification import Verification
 from crdtsync.hub.derived.waiting import wait_for_sources
+from crdtsync.hub.outbound.old_files import mark_of_sources
 from crdtsync.hub.partitions.exchange import Exchange
 from crdtsync.hub.store import state
 from crdtsync.hub.tasks.feeds import Changes
@@ -106,6 +108,7 @@ class Deriver:
     def _turn(self, derivation: Derivation) -> bool:
         """Take in the changes, and compute or verify some records.  Returns whether to go on at once."""
         is_busy = False
+        erasures = mark_of_sources(self._pipeline.state, derivation.view.definition.tables)
         self._is_whole = derivation.catch_up()
         if self._is_whole:
             if (step := derivation.view.step()) is not None:
@@ -114,6 +117,8 @@ class Deriver:
             if not is_busy:
                 if derivation.has_new_query and not derivation.view.held_by:
                     self._store_query(derivation)
+                if erasures and not derivation.problems:
+                    self._note_recomputed(erasures)
                 self._current_at = derivation.read_at
                 self._worker.context.progress.derived.advance(self._entity, self._current_at)
                 is_busy = self._verification.advance(derivation)
@@ -122,6 +127,11 @@ class Deriver:
         self._report()
         self._worker.succeeded()
         return is_busy
+
+    def _note_recomputed(self, erasures: list[Any]) -> None:
+        rows, name = self._pipeline.state.rows, state.RECOMPUTED + self._entity
+        if self._pipeline.merging and not self._worker.stopping and rows.get(name) != erasures:
+            rows.put(name, erasures)
 
     def _report(self) -> bool:
         """Bring the status up to date.  Returns whether to stop."""

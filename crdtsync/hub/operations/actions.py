@@ -18,6 +18,7 @@ from crdtsync.hub.operations.partitions import in_partition, partition_of_record
 from crdtsync.hub.operations.reading import Row, backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import REDELIVERIES, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.operations.why import computed_from
+from crdtsync.hub.outbound.old_files import mark_of_sources
 from crdtsync.hub.records.merged import Published
 from crdtsync.hub.records.stored import load_published
 from crdtsync.hub.records.work import Work
@@ -27,8 +28,10 @@ from crdtsync.hub.store.state import State
 
 NO_VALUE: Any = object()
 DERIVED = (
-    "It is computed again, but histories and old files keep its earlier values. Forget its records of this person."
+    "It is computed again. Its history in the hub, and targets not listed here, may keep its earlier values. Forget "
+    "its records of this person."
 )
+PURGE_WAITS = "The old files go once the flow has delivered the recomputed records, and has no dead letter."
 NO_BACKFILL = "There is nothing to backfill: "
 REFUSAL = "The resolution by "  # how the hub's reason for refusing a value starts
 
@@ -208,13 +211,15 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
     """Erase a record in the store, the views and every target, and keep its key from coming back.
 
     Returns place, flow, status and detail for the store and each flow, after up to `wait` seconds.  The status is
-    `erased`, `pending`, `failed`, or `manual` for a derived entity, and for a system or a row that the hub does not
-    write to.  A key that the hub has never seen is refused unless `unknown` is set, because a mistyped key would be
-    blocked for good.
+    `erased`, `pending`, `failed`, or `manual` for a derived entity's history, and for a system or a row that the hub
+    does not write to.  A key that the hub has never seen is refused unless `unknown` is set, because a mistyped key
+    would be blocked for good.
     """
     hub, deadline = describe(store), store.clock.monotonic() + wait
+    derived = computed_from(store, hub, entity)
+    histories = [{"place": name, "flow": "", "status": "manual", "detail": DERIVED} for name in derived]
     if (number := partition_of_record(hub, f"{entity}:{key}")) is not None:
-        return in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait)
+        return [*in_partition(store, number, forget, entity, key, unknown=unknown, wait=wait), *histories]
     hub.entity(entity)
     if not is_key(key):
         raise Rejected(f"A key is text of 1 to {state.KEY_BYTES_MAX} bytes.")
@@ -234,9 +239,13 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
         if flow.schedule or not flow.two_way:
             deliver_again(store, flow.name, [key])
     until = store.clock.unique_id()
+    purging = [flow for name in derived for flow in hub.writers(name) if flow.purges]
 
     def targets() -> list[Row]:
-        return [_erasure(store, flow, key, until) if erased else _place(flow, "pending") for flow in writers]
+        return [
+            *(_erasure(store, flow, key, until) if erased else _place(flow, "pending") for flow in writers),
+            *(_purge(store, flow, derived) if erased else _place(flow, "pending") for flow in purging),
+        ]
 
     wait_until(store.clock, lambda: all(row["status"] != "pending" for row in targets()), deadline)
     own = {"place": "store", "flow": "", "status": "erased" if erased else "pending"}
@@ -245,15 +254,21 @@ def forget(store: State, entity: str, key: str, *, unknown: bool = False, wait: 
         own | {"detail": "The record, its sync state, conflicts, dead letters and event payloads."},
         *targets(),
         *(_place(flow, "manual", "The hub only reads this system. Erase the record there.") for flow in read),
-        *(
-            {"place": name, "flow": "", "status": "manual", "detail": DERIVED}
-            for name in computed_from(store, hub, entity)
-        ),
+        *histories,
     ]
 
 
 def _place(flow: FlowInfo, status: str, detail: str = "") -> Row:
     return {"place": flow.system, "flow": flow.name, "status": status, "detail": detail}
+
+
+def _purge(store: State, flow: FlowInfo, derived: dict[str, list[str]]) -> Row:
+    """For a flow of one of the `derived` entities.  The marks are read in the order in which they are passed on."""
+    rows = store.rows
+    is_recomputed = all(mark_of_sources(store, each) == rows.get(state.RECOMPUTED + n) for n, each in derived.items())
+    if is_recomputed and rows.get(state.RECOMPUTED + flow.entity) == rows.get(state.PURGED + flow.name):
+        return _place(flow, "erased", "The old files of a derived entity.")
+    return _place(flow, "pending", PURGE_WAITS)
 
 
 def _erasure(store: State, flow: FlowInfo, key: str, until: str) -> Row:

@@ -29,6 +29,7 @@ class FlowInfo(Flow, forbid_unknown_fields=False):
     links: str = ""
     consumer: str = ""
     fingerprint: str = ""
+    purges: bool = False
 
 
 class Description(msgspec.Struct, dict=True):

@@ -134,10 +134,11 @@ def _definition(store: State, hub: Description, entity: str) -> Definition:
     return definition_with(hub.entities[entity], names, [*hub.flows, *hub.partitioned_flows])
 
 
-def computed_from(store: State, hub: Description, entity: str) -> list[str]:
-    """The derived entities whose queries read this one, also through others."""
+def computed_from(store: State, hub: Description, entity: str) -> dict[str, list[str]]:
+    """The derived entities whose queries read this one, also through others, each with the entities that it reads."""
     sources = {name: _definition(store, hub, name).tables for name, each in hub.entities.items() if each.sql}
-    return closure(entity, lambda source: (name for name, tables in sources.items() if source in tables))[1:]
+    names = closure(entity, lambda source: (name for name, tables in sources.items() if source in tables))[1:]
+    return {name: list(sources[name]) for name in names}
 
 
 def derived_from(store: State, hub: Description, entity: str, key: str) -> list[Row]:

@@ -21,5 +21,6 @@
 | `carried_rows` | the rows whose keys the database changes along with their parent's      |
 | `spare_keys` | keys under which a row waits during a swap                                |
 | `writer`     | calls the connector through the gate, at the flow's rate                  |
+| `old_files`  | deletes a derived entity's old files after an erasure in its sources      |
 | `failures`   | the dead letters of writes that were rejected                             |
 """

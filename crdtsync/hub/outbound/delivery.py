@@ -24,6 +24,7 @@ from crdtsync.hub.outbound.dues import Due, DueSource
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.first_copy import FirstCopy
 from crdtsync.hub.outbound.moves import Mover
+from crdtsync.hub.outbound.old_files import OldFiles
 from crdtsync.hub.outbound.one_way import OneWay, RowSource
 from crdtsync.hub.outbound.two_way import TwoWay
 from crdtsync.hub.outbound.weights import fitting, fitting_one_call
@@ -118,6 +119,7 @@ class Delivery:
         if route.moves_rows and isinstance(parts.planner, OneWay | TwoWay):
             self._mover = Mover(pipeline, route, parts.planner, parts.worker, parts.source)
         self._surveyor = Surveyor(pipeline.state, route, can_list=flow.name in parts.source.surveyed)
+        self._old_files = OldFiles(flow, self.worker, self.failures) if route.purges else None
         self._spans = _spans_of(pipeline, route)
         self._has_noted_first_copy = self._is_moving = self._has_places = self._has_chores = False
         self._postponed: tuple[list[str], Plan] | None = None  # a plan whose reads are under way, with its keys
@@ -150,6 +152,8 @@ class Delivery:
 
     def begin_turn(self) -> Due:
         self.news.clear()
+        if self._old_files is not None:
+            self._old_files.begin_turn()
         self.dues.take_requests(due := Due())
         return due
 
@@ -161,6 +165,9 @@ class Delivery:
             self._mover.delivered()
         if self._mover is not None and due.is_all:
             self._mover.release_deletions(due.carried)
+        if self._old_files is not None and due.is_all:
+            with self._blamed():
+                self._old_files.purge_if_due()
         if due.is_all and not self._is_moving:
             self.delivered_until, self.was_left_out = asked, False
         elif due.share is not None and due.share.pages and not self._is_moving:

@@ -25,10 +25,13 @@ class Failures:
     def __init__(self, config: HubConfig, store: State, route: Route) -> None:
         self._config, self._store, self._flow, self._fields = config, store, route.flow, route.mapper.fields
         self._prefix = state.DEAD_LETTERS + dead_letters.delivery_id(route.flow, "")[:5]
-        self.any = next(iter(store.bucket.keys(self._prefix)), None) is not None  # it may have dead letters
+        self.any = self.has_letters()  # it may have dead letters
         self.may_be_cured = False  # some of them may be `curable`
         self._keeps_trying = False
         self._additions = 0  # of curable letters, since `curable` last began
+
+    def has_letters(self) -> bool:
+        return next(iter(self._store.bucket.keys(self._prefix)), None) is not None
 
     def keep_trying(self) -> None:
         """From now on, mark the letters that a write of another record can cure.  The caller tries those again."""

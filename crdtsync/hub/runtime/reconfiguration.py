@@ -95,6 +95,7 @@ def publish(pipeline: Pipeline) -> None:
             **_plain(msgspec.structs.replace(route.flow, options=None, fields={})),
             "two_way": route.two_way, "links": route.link_prefix, "link": route.flow.link,
             "consumer": consumer_name(route) if route.flow.outbound else "", "fingerprint": route.fingerprint,
+            **({"purges": True} if route.purges else {}),
         }
         for route in pipeline.routes.values()
     ]  # fmt: skip

@@ -91,6 +91,8 @@ def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
         EventLog(pipeline.state).erase(name)
     with pipeline.work() as work:
         record, now = work.record(entity, key), pipeline.clock.time()
+        if not record.merged.erased:  # `forget` is repeated to see whether it is done
+            record.rows[state.ERASED + entity] = now
         winners = {EXISTS: Winner("forget", now)}
         record.merged = Merged(record.merged.version, erased=True, deleted_at=now, winners=winners)
         record.delete = True

@@ -78,6 +78,9 @@ ACTIONS = ROOT + "actions/"  # + flow: when it began to ship, cancel or write no
 GENERATED = ROOT + "generated/"  # + digest of entity and link: whether the table generates its key
 PARTITIONS = ROOT + "partitions/"  # + entity: the number of partitions among which its records are divided
 DERIVED = ROOT + "derived/"  # + entity: a digest of the query from which its records were last computed
+ERASED = ROOT + "erased/"  # + entity: when the last of its records was erased for the first time
+RECOMPUTED = ROOT + "recomputed/"  # + entity: the erasures that its records reflect; see `outbound/old_files.py`
+PURGED = ROOT + "purged/"  # + flow: that row, as it was when the target's old files were last deleted
 LARGE = ROOT + "large/"  # + entity: it has had a large value
 
 # In both buckets: the large values of records in the first, and large events in the second.

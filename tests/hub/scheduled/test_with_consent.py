@@ -149,6 +149,18 @@ def test_an_erasure_names_the_derived_entities_that_it_does_not_reach(lake):
     assert "earlier values" in places[-1]["detail"]
 
 
+@pytest.mark.long
+def test_the_next_run_deletes_the_old_files_of_a_derived_entity(lake):
+    lake.begin(RULES | {"end": SALES.replace("as total", "as total, max(c.note) as best")})
+    lake.change("UPDATE customer SET note = 'Zuleika', agreed = 1 WHERE id = 3")
+    lake.run_next()
+    assert lake.crm.mentions("sales", "Zuleika")
+    assert "old files go once" in lake.forget("3")[-1]
+    lake.run_next()
+    assert lake.crm.mentions("sales", "Zuleika") == []
+    assert lake.forget("3")[-1] == "The old files of a derived entity."
+
+
 def test_a_backfill_of_a_database_runs_it_now(database):
     database.begin({"flow": NIGHTLY})
     database.change("INSERT INTO invoice VALUES (11, 'Mill Lane', 1, 1)", "INSERT INTO line VALUES (110, 11)")

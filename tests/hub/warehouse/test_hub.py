@@ -111,6 +111,57 @@ def test_verification_repairs_a_table_and_forget_reaches_its_old_files(hub, writ
     has(lake, "customer", "id name", [(2, "Grace")])
 
 
+DERIVED = """
+[entities.names]
+key = "id"
+sql = "select id, name from customer"
+
+[entities.first]
+key = "everybody"
+sql = "select 1 as everybody, min(name) as name from names group by 1"
+"""
+TO_LAKE = '[[flows]]\nsystem = "lake"\nentity = "{}"\ndirection = "out"\nevery = "5s"\n'
+
+
+def with_derived(text, more=""):
+    return text + DERIVED + TO_LAKE.format("names") + TO_LAKE.format("first") + more
+
+
+def forgotten(running, **options):
+    places = actions.forget(running.pipeline.state, "customer", "1", **options)
+    return {name: each["status"] for each in places if (name := each["flow"].rpartition(".")[2]) in ("names", "first")}
+
+
+def test_forget_reaches_the_old_files_of_derived_entities(hub, written, shop, lake):
+    running = hub(with_derived(written(shop, lake)))
+    has(lake, "first", "name", [("Ada",)])
+    assert forgotten(running) == {"names": "erased", "first": "erased"}
+    assert lake.mentions("names", "Ada") == lake.mentions("first", "Ada") == []
+    assert lake.rows("names", "name") == lake.rows("first", "name") == [("Grace",)]
+
+
+@pytest.mark.long
+def test_the_old_files_of_a_derived_entity_go_after_a_pause_and_a_restart(hub, written, shop, lake):
+    text = with_derived(written(shop, lake))
+    with hub(text) as running:
+        has(lake, "first", "name", [("Ada",)])
+        actions.pause(running.pipeline.state, "lake.first.first")
+        assert forgotten(running, wait=10) == {"names": "erased", "first": "pending"}
+    running = hub(text)
+    actions.resume(running.pipeline.state, "lake.first.first")
+    has(lake, "first", "name", [("Grace",)])
+    assert lake.mentions("first", "Ada") == []
+    assert forgotten(running, wait=1) == {"names": "erased", "first": "erased"}
+
+
+@pytest.mark.long
+def test_forget_does_not_call_a_derived_row_erased_that_may_have_stayed(hub, written, shop, lake):
+    text = with_derived(written(shop, lake), 'columns = { name = "integer" }\n')
+    running = hub(text.replace(TO_LAKE.format("names"), TO_LAKE.format("names") + 'mode = "history"\n'))
+    has(lake, "names", "name", [("Ada",), ("Grace",)])
+    assert forgotten(running, wait=15) == {"first": "pending"}  # which has a dead letter
+
+
 @pytest.mark.long
 def test_a_table_of_somebody_elses_holds_up_only_its_own_flow(hub, written, shop, lake, tmp_path):
     shop.run("CREATE TABLE coupon (code TEXT PRIMARY KEY)", "INSERT INTO coupon VALUES ('ten')")

@@ -97,6 +97,10 @@ class Delta(Connector):
         with reporting(self._storage):
             return self._sink(flow).write(writes)
 
+    def delete_old_files(self, flow: Flow) -> None:
+        with reporting(self._storage):
+            self._sink(flow).purge()
+
     def scan(self, flow: Flow, position: Any) -> Iterator[Page]:
         """It reads one version of the table, so an interrupted scan starts again."""
         with reporting(self._storage):

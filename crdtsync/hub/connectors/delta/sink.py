@@ -57,6 +57,11 @@ class Sink:
         self._table.vacuum()
         return [Result("rejected", reasons[write.key]) if write.key in reasons else Result() for write in writes]
 
+    def purge(self) -> None:
+        self._load()
+        if not self._table.is_missing:
+            self._table.purge()
+
     def _prepare(self, written: Sequence[Write]) -> None:
         """Create the table and the columns that are missing.  A column without a type waits for its first value."""
         table, declared = self._table, self._flow.options.columns
