@@ -6,9 +6,10 @@ reach SQLite, so a query can read nothing but the tables that it was given.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import count
 
 from crdtsync.errors import QueryError
@@ -28,21 +29,26 @@ from crdtsync.query.syntax import (
     Operation,
     Ordering,
     Output,
-    Parameter,
     Select,
     Source,
     Star,
     Statement,
+    Subquery,
     TableName,
     Values,
     conjuncts,
     mentions,
+    nodes_in,
 )
 from crdtsync.query.tables import KEY, Table
 from crdtsync.query.tokens import error_at
 from crdtsync.query.types import Kind, Type
 
 BUFFERS_MAX = 10_000
+WITHOUT_KEYS = (
+    f"This query runs only without the columns of keys, so `*` stands for {KEY} and then the fields by name. "
+    "Name the columns, with their tables."
+)
 WITH = "with recursive"
 PLAN_COLUMNS = [("id", types.INT), ("parent", types.INT), ("unused", types.INT), ("detail", types.TEXT)]
 
@@ -69,9 +75,8 @@ def compile_query(
 ) -> Plan:
     """Compile a query for parameters of these types. See `Operators` and `ExpressionCompiler`. Raises QueryError."""
     wide = wide or any(Kind.WIDE in each.kinds for each in parameters)
-    compiler = _Compiler(statement, tables, parameters, wide, lenient)
     try:
-        sql, heading = compiler.select(statement.select, None)
+        compiler, sql, heading = _compiled(partial(_Compiler, statement, tables, parameters, wide, lenient), statement)
     except RecursionError:
         raise error_at(statement.text, 0, "The query is nested too deeply", "Simplify it.") from None
     if compiler.operators.needs_wide and not wide:
@@ -99,6 +104,23 @@ def compile_query(
         [at for at, name in enumerate(statement.tables) if name in tables and tables[name].empty],
         list(compiler.warnings),
     )
+
+
+def _compiled(new_compiler: Callable[..., _Compiler], statement: Statement) -> tuple[_Compiler, str, Heading]:
+    """Release 0.3 had no descriptions. A query that fails only with them keeps the meaning that it had there."""
+    compiler = new_compiler(describes=True)
+    try:
+        return compiler, *compiler.select(statement.select, None)
+    except QueryError:
+        if not compiler.has_descriptions:
+            raise
+        with suppress(QueryError):
+            compiler = new_compiler(describes=False)
+            sql, heading = compiler.select(statement.select, None)
+            if not compiler.missing_fields:  # which may be the columns of keys
+                compiler.warnings[WITHOUT_KEYS] = None
+                return compiler, sql, heading
+        raise
 
 
 def _binding(sql: str, parameters: int) -> str:
@@ -135,7 +157,7 @@ class _Origin:
     """What a query that reads a subquery knows of its columns."""
 
     starred: list[Relation] = field(default_factory=list)  # the tables of records that its `*` stands for
-    determined: dict[int, set[int]] = field(default_factory=dict)  # by a column's position, those that follow from it
+    dependencies: list[Dependency] = field(default_factory=list)
 
 
 @dataclass
@@ -156,10 +178,12 @@ class _Compiler(ExpressionCompiler):
         parameters: Sequence[Type],
         wide: bool,
         lenient: bool,
+        describes: bool,
     ) -> None:
         super().__init__(statement.text, parameters, wide, lenient)
         self.warnings: dict[str, None] = {}
-        self._tables, self._named = tables, statement.names
+        self.has_descriptions = any(table.description for table in tables.values())
+        self._tables, self._named, self._describes = tables, statement.names, describes
         self._common: dict[CommonTable, _Common] = {}
         self._numbers = count(1)
         self._has_masks = any(personal.is_masked(of) for table in tables.values() for _, _, of in table.columns())
@@ -197,21 +221,22 @@ class _Compiler(ExpressionCompiler):
             words += [operator, part.sql]
         compared = max((at + 2 for at, each in enumerate(select.operators) if each != "union all"), default=0)
         for node, part in zip(select.parts[:compared], parts, strict=False):
-            self._check_distinct(node.at, [value for _, value in part.outputs], part.scope)
+            self.check_distinct(node.at, [value for _, value in part.outputs], part.scope)
         heading = [
             (name, types.union(part.outputs[at][1].type for part in parts))
             for at, (name, _) in enumerate(parts[0].outputs)
         ]
         self.operators.needs_wide = self.operators.needs_wide or any(Kind.WIDE in each.kinds for _, each in heading)
-        if order := self._deciding_terms(select.order, parts):
-            words += ["order by", ", ".join(self._ordering(each, parts, heading) for each in order)]
+        if select.order:
+            earlier: list[Compiled] = []
+            words += ["order by", ", ".join(self._ordering(each, earlier, parts, heading) for each in select.order)]
         if select.limit is not None:
             words += ["limit", self.expression(select.limit, Scope()).sql]
         if select.offset is not None:
             words += ["offset", self.expression(select.offset, Scope()).sql]
         origin = _Origin(parts[0].starred)
         if self._has_masks and len(parts) == 1:
-            origin.determined = personal.determined_outputs([value for _, value in parts[0].outputs], parts[0].scope)
+            origin.dependencies = personal.of_subquery([value for _, value in parts[0].outputs], parts[0].scope)
         return " ".join(words), heading, origin
 
     def _common_table(self, table: CommonTable, outer: Scope | None) -> str:
@@ -220,7 +245,7 @@ class _Compiler(ExpressionCompiler):
         before = self.buffers
         first_part = replace(table.select, parts=table.select.parts[:1], operators=[], order=[])
         sql, heading, origin = self._query(first_part if table.recursive else table.select, outer)
-        common.origin = _Origin([] if table.columns else origin.starred, {} if table.recursive else origin.determined)
+        common.origin = _Origin([] if table.columns else origin.starred, [] if table.recursive else origin.dependencies)
         if table.columns and len(table.columns) != len(heading):
             raise self.error(table.at, f"{table.name} has {len(table.columns)} names for {len(heading)} columns")
         while table.recursive:  # until its own rows bring in no further kinds of values
@@ -255,10 +280,11 @@ class _Compiler(ExpressionCompiler):
                 personal.note_equality(*pair, scope)
         if node.group:
             terms = [self._grouping(each, outputs, each_row) for each in node.group]
-            self._check_distinct(node.group[0].at, [value for _, value in terms], scope)
+            self.check_distinct(node.group[0].at, [value for _, value in terms], scope)
+            personal.note_grouping([value for _, value in terms], [value for _, value in outputs], scope)
             words += ["group by", ", ".join(sql for sql, _ in terms)]
         if node.distinct:
-            self._check_distinct(node.at, [value for _, value in outputs], scope)
+            self.check_distinct(node.at, [value for _, value in outputs], scope)
         if node.having is not None:
             words += ["having", self.condition(node.having, scope)]
         starred = [relation for each in node.outputs if isinstance(each, Star) for relation in _starred(each, scope)]
@@ -317,36 +343,15 @@ class _Compiler(ExpressionCompiler):
         value = self.shown(node, scope)
         return _not_a_position(value.sql), value
 
-    def _check_distinct(self, at: int, terms: list[Compiled], scope: Scope) -> None:
-        """Refuse to tell rows apart by personal data."""
-        if any(personal.is_masked(term.type) for term in terms) and not personal.tells_rows_apart(terms, scope):
-            raise self.error(at, personal.PROBLEM, personal.HINT)
-
     def _equalities(self, condition: Expression, scope: Scope) -> list[tuple[Compiled, Compiled]]:
         """Return the values that are equal wherever a condition holds, if the query has personal data to group by."""
         tests = conjuncts(condition) if self._has_masks else []
         pairs = [each.operands for each in tests if isinstance(each, Operation) and each.operator == "="]
-        plain = [pair for pair in pairs if all(isinstance(side, Column | Literal | Parameter) for side in pair)]
+        plain = [pair for pair in pairs if not any(isinstance(node, Subquery) for node in nodes_in(pair))]
         return [(self.shown(left, scope), self.shown(right, scope)) for left, right in plain]
 
-    def _deciding_terms(self, order: Sequence[Ordering], parts: list[_Part]) -> Sequence[Ordering]:
-        """Leave out personal data that the earlier terms of `order by` determine, since it never breaks a tie."""
-        if not self._has_masks or len(parts) > 1:
-            return order
-        outputs, scope = parts[0].outputs, parts[0].scope
-        deciding: list[Ordering] = []
-        values: list[Compiled] = []
-        for term in order:
-            node = term.expression.operand if isinstance(term.expression, Collate) else term.expression
-            if (position := self._position(node, outputs)) is None:
-                position = _position_of_name(node, outputs)
-            value = self.shown(node, scope) if position is None else outputs[position][1]
-            if not (personal.is_masked(value.type) and personal.tells_rows_apart([*values, value], scope)):
-                deciding.append(term)
-                values.append(value)
-        return deciding
-
-    def _ordering(self, ordering: Ordering, parts: list[_Part], heading: Heading) -> str:
+    def _ordering(self, ordering: Ordering, earlier: list[Compiled], parts: list[_Part], heading: Heading) -> str:
+        """Compile a term of `order by`, and add it to `earlier`. Personal data that those determine breaks no tie."""
         node, suffix = ordering.expression, ordering.direction
         if isinstance(node, Collate) and node.collation in functions.COLLATIONS:
             suffix = f"collate {node.collation} {suffix}"
@@ -357,15 +362,20 @@ class _Compiler(ExpressionCompiler):
             position = self._compound_position(node, parts)
         if position is None:
             position = _position_of_name(node, outputs)
+        value = self.shown(node, parts[0].scope) if position is None else outputs[position][1]
+        earlier.append(value)
+        if len(parts) == 1 and personal.is_masked(value.type):
+            self.check_distinct(node.at, earlier, parts[0].scope)
         if position is None:
-            return f"{_not_a_position(self.operators.sortable(self.expression(node, parts[0].scope)))} {suffix}"
-        self.check_clear(node.at, heading[position][1])
+            return f"{_not_a_position(self.operators.sortable(value))} {suffix}"
+        if len(parts) > 1:
+            self.check_clear(node.at, heading[position][1])
         if not (self.operators.wide and heading[position][1].is_decimal):
             return f"{position + 1} {suffix}"
         if len(parts) > 1:
             problem = "A compound query cannot be ordered by decimals of over 15 digits"
             raise self.error(node.at, problem, "Write: select * from (... union ...) order by ...")
-        return f"{self.operators.sortable(outputs[position][1])} {suffix}"
+        return f"{self.operators.sortable(value)} {suffix}"
 
     # -- the from clause
 
@@ -420,7 +430,7 @@ class _Compiler(ExpressionCompiler):
         if isinstance(node, TableName):
             table = self._tables[node]
             self.names |= table.names()
-            return relations.of_records(table, node.name, source.alias, alias, self._named)
+            return relations.of_records(table, node.name, source.alias, alias, self._named, self._describes)
         if isinstance(node, Call):
             return self._table_function(node, source.alias, alias, scope)
         if isinstance(node, CommonTable):
@@ -431,10 +441,8 @@ class _Compiler(ExpressionCompiler):
             sql, heading, origin = self._query(node, scope.outer)
             sql = f"({sql})"
         columns = [(name, Compiled(f"{alias}.c{at}", its_type)) for at, (name, its_type) in enumerate(heading)]
-        dependencies = [
-            Dependency({f"{alias}.c{given}"}, {f"{alias}.c{at}" for at in following})
-            for given, following in origin.determined.items()
-        ]
+        self.spend(source.at, 100 * sum(len(each.following) for each in origin.dependencies))
+        dependencies = personal.under_alias(origin.dependencies, alias)
         return sql, Relation(source.alias, columns, starred=origin.starred, dependencies=dependencies)
 
     def _table_function(self, call: Call, name: str, alias: str, scope: Scope) -> tuple[str, Relation]:

@@ -50,7 +50,7 @@ class ExpressionCompiler(ABC):
         self.buffers = 0  # the number of values that SQLite may have to hold at once
         self._parameters, self._lenient = parameters, lenient
         self._size = 0
-        self._missing_fields = 0  # how often one has been compiled as null
+        self.missing_fields = 0  # how often one has been compiled as null
 
     @abstractmethod
     def select(self, select: Select, outer: Scope | None) -> tuple[str, Heading]:
@@ -69,6 +69,11 @@ class ExpressionCompiler(ABC):
     def check_clear(self, at: int, of: Type) -> None:
         """Refuse personal data."""
         if personal.is_masked(of):
+            raise self.error(at, personal.PROBLEM, personal.HINT)
+
+    def check_distinct(self, at: int, terms: list[Compiled], scope: Scope) -> None:
+        """Refuse to tell rows apart by personal data."""
+        if any(personal.is_masked(term.type) for term in terms) and not personal.tells_rows_apart(terms, scope):
             raise self.error(at, personal.PROBLEM, personal.HINT)
 
     def shown(self, node: Expression, scope: Scope) -> Compiled:
@@ -116,7 +121,9 @@ class ExpressionCompiler(ABC):
                     return Compiled(f"(exists ({sql}))", types.BOOL)
                 columns = tuple(Compiled(f"c{at}", its_type) for at, (_, its_type) in enumerate(heading))
                 result = Compiled(f"({sql})", heading[0][1], parts=columns if node.role == "in" else ())
-                return personal.masked(result) if any(personal.is_masked(each.type) for each in columns) else result
+                if any(personal.is_masked(each.type) for each in columns):
+                    return personal.masked(result, tuple(personal.inputs(result, scope.relations)))
+                return result
 
     def _literal(self, token: Token) -> Compiled:
         if token.kind is TokenKind.WORD:
@@ -197,7 +204,7 @@ class ExpressionCompiler(ABC):
             if not table.complete:
                 raise self.too_many_fields(node.at, table.records)
         if self._may_be_missing(node, scope):
-            self._missing_fields += 1
+            self.missing_fields += 1
             return NULL
         problem = f"There is no column {node.name!r}"
         if tables:
@@ -280,7 +287,7 @@ class ExpressionCompiler(ABC):
         if node.name in functions.JSON_AGGREGATES and "group_concat" not in self.calls:
             self.names["group_concat"] = node.name  # which does its work
         self.buffers += 1
-        is_aggregate, missing_before = functions.is_aggregate(node) and node.window is None, self._missing_fields
+        is_aggregate, missing_before = functions.is_aggregate(node) and node.window is None, self.missing_fields
         inner = replace(scope, before_grouping=True) if is_aggregate else scope
         arguments, shows = self._operands(node, node.arguments, inner)
         if node.name in functions.EXACT and arguments and arguments[0].type.is_decimal:
@@ -289,7 +296,7 @@ class ExpressionCompiler(ABC):
                 raise self.error(node.at, f"Wrong number of arguments to function {node.name}()")
         tests = [] if node.filter is None else [self.condition(node.filter, inner)]
         if is_aggregate:
-            tests += _anchors(scope, self._missing_fields > missing_before)
+            tests += _anchors(scope, self.missing_fields > missing_before)
         suffix = f" filter (where {' and '.join(tests)})" if tests else ""
         if node.window is not None:
             suffix += f" over ({self._window(node.window, scope)})"
@@ -307,7 +314,9 @@ class ExpressionCompiler(ABC):
             partition, order, frame = partition or window.partition, order or window.order, frame or window.frame
         clauses = []
         if partition:
-            clauses.append("partition by " + joined([self.expression(each, scope) for each in partition]))
+            parts = [self.shown(each, scope) for each in partition]
+            self.check_distinct(partition[0].at, parts, scope)
+            clauses.append("partition by " + joined(parts))
         if order:
             keys = [self.expression(each.expression, scope) for each in order]
             has_distance = frame[:1] == ["range"] and not all(isinstance(each, str) for each in frame)

@@ -6,6 +6,7 @@ measuring masks would give wrong answers, so it is refused.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from crdtsync.query import functions
@@ -14,7 +15,8 @@ from crdtsync.query.syntax import Call, Expression, Literal, Operation
 from crdtsync.query.types import Kind, Type
 
 PROBLEM = "This is personal data, which is encrypted, so a query cannot compare, sort, group or calculate with it"
-HINT = "A query can show it as ***, count it, and test it with `is null`. Use another column, such as the key."
+HINT = "A query can show it as ***, count it, and test it with `is null`. To group or sort, put its table's key first."
+COLUMN = re.compile(r"\b(s\d+)\.\w+")  # in generated SQL, with the alias of its relation
 # Their results show their arguments.
 SHOWING = frozenset((
     "coalesce", "ifnull", "first_value", "last_value", "lag", "lead", "lower", "upper", "trim", "ltrim", "rtrim",
@@ -66,10 +68,27 @@ def note_equality(
     if join.startswith(("right", "full")):
         return
     # A left join keeps the rows that fail its condition, so that says nothing about the earlier tables.
-    only = {value.sql for _, value in joined.columns} if joined and join.startswith("left") else None
+    only = None
+    if joined and join.startswith("left"):
+        only = {value.sql for _, value in joined.columns}.union(*(each.given for each in joined.dependencies))
+    relations = [*scope.relations, joined] if joined else scope.relations
     for given, following in ((left, right), (right, left)):
         if only is None or following.sql in only:
-            scope.equalities.append(Dependency(set() if given.constant else {given.sql}, {following.sql}))
+            scope.equalities += [Dependency(each, {following.sql}) for each in ({given.sql}, inputs(given, relations))]
+
+
+def note_grouping(terms: Sequence[Compiled], outputs: Sequence[Compiled], scope: Scope) -> None:
+    """Take note that each group becomes one row."""
+    given = {term.sql for term in terms if not is_masked(term.type)}
+    scope.equalities.append(Dependency(given, {sql for output in outputs for sql in shown_by(output)}))
+
+
+def inputs(value: Compiled, relations: Sequence[Relation]) -> set[str]:
+    """Return the columns of these relations that a row's value is calculated from. An outer query's are constant."""
+    if "random" in value.sql:
+        return {value.sql}
+    aliases = {alias for relation in relations for alias in COLUMN.findall(relation.columns[0][1].sql)}
+    return {found[0] for found in COLUMN.finditer(value.sql) if found[1] in aliases}
 
 
 def tells_rows_apart(terms: Sequence[Compiled], scope: Scope) -> bool:
@@ -78,15 +97,17 @@ def tells_rows_apart(terms: Sequence[Compiled], scope: Scope) -> bool:
     return all(known.issuperset(shown_by(term)) for term in terms if is_masked(term.type))
 
 
-def determined_outputs(outputs: Sequence[Compiled], scope: Scope) -> dict[int, set[int]]:
-    """Return, by the position of an output, the positions of those that follow from it."""
-    determining = {sql for each in _dependencies(scope) for sql in each.given}
-    found = {}
-    for position, output in enumerate(outputs):
-        if output.sql in determining:
-            known = _following({output.sql}, scope)
-            found[position] = {at for at, each in enumerate(outputs) if known.issuperset(shown_by(each))}
+def of_subquery(outputs: Sequence[Compiled], scope: Scope) -> list[Dependency]:
+    """Return all dependencies in a subquery, whose own columns are called c0, c1, and so on."""
+    found = _dependencies(scope)
+    for at, output in enumerate(outputs):
+        found += [Dependency({f"c{at}"}, {output.sql}), Dependency(set(shown_by(output)), {f"c{at}"})]
     return found
+
+
+def under_alias(dependencies: Sequence[Dependency], alias: str) -> list[Dependency]:
+    """Return a subquery's dependencies for one use of it."""
+    return [Dependency(*({f"{alias}.{sql}" for sql in side} for side in each)) for each in dependencies]
 
 
 def _dependencies(scope: Scope) -> list[Dependency]:

@@ -11,13 +11,19 @@ from crdtsync.query.tables import KEY, Table
 from crdtsync.query.types import Type
 
 
-def of_records(table: Table, name: str, alias: str, sql_alias: str, named: Container[str]) -> tuple[str, Relation]:
-    """Return the SQL and the columns of a table. `named` are the columns that the query names, in lower case."""
-    columns = {column: Compiled(f"{sql_alias}.{sql}", its_type) for column, sql, its_type in table.columns()}
+def of_records(
+    table: Table, name: str, alias: str, sql_alias: str, named: Container[str], describes: bool
+) -> tuple[str, Relation]:
+    """Return the SQL and the columns of a table. `named` are the columns that the query names, in lower case.
+
+    Unless it `describes`, the table has only `_key` and the stored fields.
+    """
+    hidden = table.description.key_names if table.description and not describes else ()
+    columns = {each: Compiled(f"{sql_alias}.{sql}", of) for each, sql, of in table.columns() if each not in hidden}
     relation = Relation(alias, list(columns.items()), name, table.empty, table.complete)
     record = {value.sql for value in columns.values()}
     relation.dependencies = [Dependency({columns[KEY].sql}, record)]
-    if (description := table.description) is None:
+    if (description := table.description) is None or not describes:
         return table.name, relation
     sql = table.name
     if description.copies in columns and description.copies not in named:
@@ -29,6 +35,8 @@ def of_records(table: Table, name: str, alias: str, sql_alias: str, named: Conta
     if len(description.key_names) == len(description.key):
         key = {columns[each].sql for each in description.key_names if each in columns}
         relation.dependencies.append(Dependency(key, record))
+        if [columns[each].type for each in description.key_names if each in columns] == [types.INT]:
+            relation.dependencies.append(Dependency({f"cast({columns[KEY].sql} as integer)"}, record))
     return sql, relation
 
 

@@ -2,11 +2,13 @@
 
 import json
 
+import msgspec
 import pytest
 
 import crdtsync
 from crdtsync.errors import QueryError
 from crdtsync.hub.store import pii
+from crdtsync.query.descriptions import DESCRIPTIONS, NAMES, Column, Description
 from tests.query.conftest import column
 
 EMAILS = {"1": "ada@example.test", "2": "bo@example.test", "3": None}
@@ -114,3 +116,60 @@ def test_a_copy_that_an_earlier_release_has_saved_is_not_compared_either(tmp_pat
     file.write_text(json.dumps(state))
     with crdtsync.open(tmp_path) as node, pytest.raises(QueryError, match="personal data"):
         node.sql("select 1 from customer where email = 'bo@example.test'")
+
+
+@pytest.fixture(scope="module")
+def database():
+    """Tables as the hub describes those of a database: `contact` has a composite key."""
+    cipher, number, firm = pii.Cipher(bytes(32)), Column("number", "integer"), Column("firm", "integer")
+    email, id = Column("email", "text", personal=True), Column("id", "integer")
+    tables = {"contact": Description((firm, number, email), (firm, number)), "person": Description((id, email), (id,))}
+    with crdtsync.open(None) as node:
+        node.lwwregister(NAMES).set(msgspec.msgpack.encode({name: name for name in tables}))
+        for name, description in tables.items():
+            node.lwwregister(DESCRIPTIONS + name).set(msgspec.msgpack.encode(description))
+        for key in ("contact:1/1", "contact:1/2", "person:1", "person:2"):
+            node.map(key)["email"] = cipher.seal(f"{key}@example.test", key)
+        node.update_many({f"call:{at}": {"f": 1, "n": n} for at, n in enumerate((1, 1, 2))})
+        yield node
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "call join (select * from contact) on firm = f and number = n group by f, n, email",
+        "call join (select * from (select firm, number, email from contact)) on firm = f and number = n "
+        "group by firm, number, email",
+        "call join (select * from contact) c on c._key = f || '/' || n group by f, n, email",
+        "call join (select number, email from contact where firm = 1) on number = n group by n, email",
+        "call join person p on cast(p._key as integer) = n group by n, email",
+        "call join (select cast(_key as integer) k, email from person) on k = n group by k, email",
+        "call join (select id, max(email) e from person group by id) on id = n group by n, e",
+        "call group by n, (select email from person where _key = n)",
+    ],
+)
+def test_other_ways_to_determine_the_record(database, query):
+    assert column(database.sql(f"select count(*) from {query} order by 1")) == [1, 2]
+
+
+def test_windows_and_subqueries_that_need_no_value(database):
+    assert column(database.sql("select count(*) over (partition by _key, email) from person")) == [1, 1]
+    query = "select (select distinct email from person where _key = n order by email) from call"
+    assert column(database.sql(query)) == ["***"] * 3
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "select 1 from (select * from contact) group by firm, email",
+        "select 1 from contact group by cast(_key as integer), email",
+        "select 1 from call join contact c on c._key = f || '/' || n group by f, email",
+        "select 1 from call group by f, (select email from person where _key = n)",
+        "with c as (select * from contact) select 1 from c a, c b group by a.firm, a.number, b.email",
+        "select 1 from person where _key = 1 + abs(random()) % 2 group by email",
+        "select count(*) over (partition by firm, email) from contact",
+    ],
+)
+def test_a_part_of_the_key_is_not_enough(database, query):
+    with pytest.raises(QueryError, match="personal data"):
+        database.sql(query)

@@ -183,6 +183,10 @@ def test_queries_from_before_the_columns_keep_their_answers(database, connect, h
         "select _key, price as product_id from product where product_id > 100",
         "select sum(crdtsync_copies), count(*) from visit",
         "select name from PRODUCT",
+        "select * from product union all select _key, 'Gift', 0 from sale order by 1",
+        "with p(id, title, cost) as (select * from product) select id, title from p order by 1",
+        "select * from code union all select * from rate order by 1",
+        "select product_id from sale, product where price > 100",
     ]
     before = [answer(running, query) for query in queries]
     assert all(before)
@@ -190,6 +194,7 @@ def test_queries_from_before_the_columns_keep_their_answers(database, connect, h
     becomes(running, "select count(*) from product_tag", [(3,)])
     assert answer(running, "select max(product_id) from product") == [(10,)]
     assert [answer(running, query) for query in queries] == before
+    assert "without the columns of keys" in running.node.sql(queries[-1]).warnings[0]
 
 
 def test_naming_the_key_does_not_give_a_subquery_the_outer_column(database, connect):
