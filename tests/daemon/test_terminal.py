@@ -7,13 +7,19 @@ import io
 import logging
 import os
 import pty
+import re
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
+import crdtsync.hub
+from crdtsync.cli.commands.start import announce
+from crdtsync.daemon.process import Addresses
 from crdtsync.daemon.terminal import TerminalLog
 from tests.cli.running import READY, environment
+from tests.hub.helpers import flow, system
 
 log = logging.getLogger("crdtsync.test")
 
@@ -74,6 +80,20 @@ def test_without_a_file_the_terminal_gets_the_whole_log(screen, tmp_path):
     assert warning.startswith("warning: Cannot write") and routine == "routine"
 
 
+def test_a_hub_says_what_it_does_and_leaves_its_ports_to_the_log(screen, tmp_path, capsys):
+    hub = crdtsync.hub.parse("[entities.item]\n" + system("erp") + flow("erp", "in"))
+    addresses = Addresses("127.0.0.1:1", "127.0.0.1:2", "unix:admin", "", "data", http="http://127.0.0.1:3")
+    service = SimpleNamespace(log_format="text", directory=tmp_path)
+    with TerminalLog(screen, slow_start=3600) as terminal:
+        announce(service, hub, terminal, SimpleNamespace(name="a"), addresses)
+    assert capsys.readouterr().err.splitlines()[:3] == [
+        "crdtsync: a is ready: the hub reads erp.",
+        "  The console is at http://127.0.0.1:3",
+        "  For its state, run: crdtsync hub status --node data",
+    ]
+    assert "peers 127.0.0.1:1" in (tmp_path / "crdtsync.log").read_text()
+
+
 @pytest.mark.parametrize("flags", [[], pytest.param(["--log-level", "info"], marks=pytest.mark.long)])
 def test_start_on_a_terminal(tmp_path, flags):
     parent, child = pty.openpty()
@@ -83,17 +103,20 @@ def test_start_on_a_terminal(tmp_path, flags):
         os.close(child)
         with open(parent) as terminal, contextlib.suppress(OSError):  # EIO: the other side has been closed
             for line in terminal:
-                if READY.search(line):
+                if " is ready: " in line:
                     process.terminate()
                     lines.clear()  # a slow machine shows the log of the start too
                 lines.append(line.strip())
     assert process.returncode == 0
     file = tmp_path / "data" / "crdtsync.log"
     if flags:
+        assert READY.search(lines[0])
         assert any("INFO crdtsync.process: stopping" in line for line in lines) and not file.exists()
     else:
+        assert re.fullmatch(r"crdtsync: \S+ is ready: peers [\d.:]+, clients [\d.:]+", lines[0])
         assert lines[1:] == [
             "For the console, start with --http 127.0.0.1:7420",
+            "For its state, run: crdtsync status --node data",
             "^C stops it. The log is in data/crdtsync.log",
         ]
         assert all(text in file.read_text() for text in ("store opened", " is ready: ", "stopping on SIGTERM"))

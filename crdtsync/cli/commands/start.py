@@ -132,27 +132,43 @@ def announce(
 ) -> None:
     """Say that the node is ready, in a line that scripts wait for, and then what it does."""
     ready = ready_message(node, addresses)
+    if terminal is not None:
+        file = terminal.open_file(Path(service.directory))
+        log.info("%s", ready)
+        first, *others = terminal_summary(hub, node, addresses, file)
+        for line in (first, *(f"  {other}" for other in others)):
+            say(line)
+        return
     if service.log_format == "text":
         say(f"crdtsync: {ready}. Try: crdtsync status --node {shlex.quote(addresses.hint)}")
     else:
         log.info("%s", ready)  # standard error must stay valid JSON
-    lines = [] if hub is None else [hub_summary(hub)]
+    if hub is not None:
+        log.info("The hub %s.", hub_summary(hub))
     if addresses.http:
-        lines.append(f"The console is at {addresses.http}")
-    if terminal is None:
-        for line in lines:
-            log.info("%s", line)
-        return
-    if not addresses.http:
-        lines.append("For the console, start with --http 127.0.0.1:7420")
-    file = terminal.open_file(Path(service.directory))
-    log.info("%s", ready)
-    for line in (*lines, "^C stops it." + (f" The log is in {file}" if file else "")):
-        say(f"  {line}")
+        log.info("The console is at %s", addresses.http)
+
+
+def terminal_summary(hub: HubConfig | None, node: Node, addresses: Addresses, file: Path | None) -> list[str]:
+    """Return the lines for a person. They have only the addresses that a person needs; the log has all."""
+    if hub is None:
+        has_port = addresses.peers or addresses.clients  # an edge node may have none
+        ready = ready_message(node, addresses._replace(admin="", http="") if has_port else addresses)
+    else:
+        ready = f"{node.name} is ready: the hub {hub_summary(hub)}."
+    status = "crdtsync status" if hub is None else "crdtsync hub status"
+    console = f"The console is at {addresses.http}"
+    return [
+        f"crdtsync: {ready}",
+        console if addresses.http else "For the console, start with --http 127.0.0.1:7420",
+        *([f"Webhooks go to {addresses.webhooks}"] if addresses.webhooks else []),
+        f"For its state, run: {status} --node {shlex.quote(addresses.hint)}",
+        "^C stops it." + (f" The log is in {file}" if file else ""),
+    ]
 
 
 def hub_summary(hub: HubConfig) -> str:
-    """Return a sentence that names the systems, by the direction of their flows."""
+    """Return what the hub does with which systems, such as "reads erp; it writes branch"."""
     groups: dict[str, list[str]] = {}
     for system in hub.systems:
         flows = hub.flows_of(system)
@@ -160,7 +176,7 @@ def hub_summary(hub: HubConfig) -> str:
         if verbs := " and ".join(verb for verb, is_used in ways.items() if is_used):
             groups.setdefault(verbs, []).append(system)
     work = "; it ".join(f"{verbs} {', '.join(systems)}" for verbs, systems in groups.items())
-    return f"The hub {work or 'has no flows'}."
+    return work or "has no flows"
 
 
 def ready_message(node: Node, addresses: Addresses) -> str:

@@ -168,9 +168,12 @@ class CopyMeter:
             "in": Rows.together(self._scanned(route.flow, estimates) for route in self._read),
             "out": Rows.together(written.values()),
         }
+        if totals["out"].is_finished and self._waits_for_report():
+            totals["out"] = totals["out"]._replace(is_finished=False)
         stages = [row for way, each in totals.items() if (row := self._stages[way].observe(each, now))]
         done = {name: each.done for name, each in written.items()}
-        row = {"estimates": dict(self._estimates), "written": done, "stages": stages}
+        row: dict[str, Any] = {"estimates": dict(self._estimates), "written": done, "stages": stages}
+        row["is_read"] = totals["in"].is_finished
         if all(each.is_finished for each in totals.values()):
             self.is_needed = False
             if self._stored:
@@ -178,6 +181,16 @@ class CopyMeter:
         elif any(self._stored.get(name) != value for name, value in row.items()):
             self._stored = row | {"time": self._store.clock.time()}
             rows.put(state.PROGRESS + self._system, self._stored)
+
+    def _waits_for_report(self) -> bool:
+        """Whether a source has been read and its meter has yet to say so.  Otherwise "written" would come first."""
+        rows = self._store.rows
+        for system in {source.system for _, sources in self._sources.values() for source in sources}:
+            row = rows.get(state.PROGRESS + system, {})
+            backfills = (rows.get(state.BACKFILLS + name, {}) for name in row.get("estimates", ()))
+            if row.get("is_read") is False and all(each.get("complete") for each in backfills):
+                return True
+        return False
 
     def _scanned(self, flow: Flow, estimates: Mapping[str, int | None]) -> Rows:
         backfill = self._backfill(flow)

@@ -106,3 +106,11 @@ def test_a_command_reports_the_first_of_a_files_errors(site):
     site.file.write_text('[systems.erp]\ntype = "sqlite"\npath = "erp.db"\n' + flow.format("a") + flow.format("b"))
     error, hint = call("hub", "plan", str(site.file), "--first-start").err.splitlines()
     assert "\\u000a" not in error and "hub check" in hint
+
+
+def test_init_does_not_suggest_a_directory_with_other_files(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/prices.csv").touch()
+    said = call("hub", "init", "hub.toml").err
+    assert "hub plan hub.toml --first-start" in said and "crdtsync start crdtsync-data --hub" in said

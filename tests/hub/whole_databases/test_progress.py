@@ -62,6 +62,18 @@ def test_all_tables_are_counted_together_until_the_copy_ends(database, connect, 
     assert not rows(running, state.PROGRESS)
 
 
+def test_the_end_of_reading_is_reported_before_that_of_writing(database, connect, slow_scans, caplog):
+    caplog.set_level(logging.INFO, "crdtsync.hub")
+    running = connect(fill(database("sqlite", "main"), {"a": 3}), target := database("sqlite"))
+    until(lambda: running.pipeline.state.rows.get(state.PROGRESS + "main"), 60)
+    clock.stall("progress/main")
+    until(lambda: target.rows("select count(*) from a") == [(3,)], 60)
+    clock.sleep(10)
+    clock.stall()
+    until(lambda: "all 3 rows written to branch" in caplog.text and "all 3 rows read from main" in caplog.text, 60)
+    assert caplog.text.index("all 3 rows read") < caplog.text.index("all 3 rows written")
+
+
 def test_a_copy_that_stands_still_keeps_its_rows_over_a_restart(database, connect, hub, slow_scans):
     target = database("sqlite")
     running = connect(fill(database("sqlite", "main")), target)

@@ -164,12 +164,15 @@ def test_the_sql_page_lists_tables_and_columns_and_suggests_a_name(tab, url):
 
 
 def test_the_sql_pages_example_has_rows(tab, url):
+    requests = []
+    tab.page.on("request", lambda request: requests.append(request.post_data or ""))
     tab.page.goto(f"{url}/#/sql")
     assert re.fullmatch(r"select \* from .+ limit 20", tab.page.get_by_label("Query").get_attribute("placeholder"))
     script = "async (tables) => (await import('./console/pages/table_list.js')).exampleQuery(tables, 'default')"
     empty, product = ({"name": name, "own_name": name} for name in ("empty", "product"))
     assert tab.page.evaluate(script, [empty, product]) == "select * from product limit 20"
     assert tab.page.evaluate(script, [empty]) == "show tables"
+    assert not any("select" in body for body in requests)  # which would copy a whole table
 
 
 def test_the_overview_has_tables_derived_tables_and_schedules(tab, url):

@@ -90,9 +90,13 @@ def _say_next_steps(file: Path, passwords: dict[str, str], *, is_new: bool) -> N
 
 def _suggest_plan_and_start(file: Path, *, is_new: bool) -> None:
     """The plan is for the start that follows it. A file that is not new may have run in another directory."""
-    basis = " --node data" if Path("data").is_dir() else " --first-start" if is_new else ""
+    from crdtsync.storage.directory import MARKER
+
+    is_foreign = any(Path("data").glob("*")) and not Path("data", MARKER).exists()  # a start would refuse it
+    directory = "crdtsync-data" if is_foreign else "data"
+    basis = f" --node {directory}" if Path(directory, MARKER).exists() else " --first-start" if is_new else ""
     say(f"  crdtsync hub plan {shlex.quote(str(file))}{basis}      # what a start would do. It changes nothing")
-    say(f"  crdtsync start data --hub {shlex.quote(str(file))} --http 127.0.0.1:7420")
+    say(f"  crdtsync start {directory} --hub {shlex.quote(str(file))} --http 127.0.0.1:7420")
 
 
 def _line(finding: dict[str, Any]) -> str:

@@ -1,7 +1,8 @@
 // The SQL page's list of tables. A table's columns are loaded when it is opened.
 
+import { get } from "../api.js";
 import { h, patch } from "../dom.js";
-import { quoted, runQuery } from "../results.js";
+import { quoted } from "../results.js";
 import { withQuery } from "../router.js";
 import { columnNote, columnsOf, tablesOf } from "../tables.js";
 import { badge, card } from "../ui.js";
@@ -10,7 +11,7 @@ import { badge, card } from "../ui.js";
 const RESERVED = new Set(`all and as between case cast collate cross current_date current_time current_timestamp distinct else escape
   except exists false from full group having in inner intersect is isnull join left limit natural not notnull null on or order right
   select then true union using values when where window with`.split(/\s+/));
-const TABLES_TRIED = 10; // for an example, with a query each
+const TABLES_TRIED = 10; // for an example, with a request each
 const opened = new Set(); // the tables that stay open from one query to the next
 
 /** A name as a person would write it in a query: in quotes only if it needs them. */
@@ -25,8 +26,9 @@ function firstRows(table) {
 /** Resolves to a query of the first table that has rows, or else to one that lists the tables. */
 export async function exampleQuery(tables, bucket) {
   for (const table of tables.slice(0, TABLES_TRIED)) {
-    const result = await runQuery(`select 1 from ${quoted(table.name)} limit 1`, [], bucket).catch(() => null);
-    if (result?.rows.length) return firstRows(table);
+    // A query would first copy the whole table, which can take longer than the page may.
+    const page = await get("keys", { bucket, prefix: `${table.name}:`, limit: 1 }).catch(() => null);
+    if (page?.keys.length) return firstRows(table);
   }
   return "show tables";
 }
