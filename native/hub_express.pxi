@@ -17,9 +17,11 @@ cdef class Lane:
     cdef readonly list keys, edited_keys  # of all its events, and of those that are no echoes
     cdef readonly list delays  # s from change to arrival, of the latter
     cdef readonly Py_ssize_t applied, unchanged
+    cdef readonly bytearray created  # for each event of the page, NO_LINK if the lane has created its record
 
-    def __cinit__(self, ColumnReader columns not None):
+    def __cinit__(self, ColumnReader columns not None, Py_ssize_t events):
         self.columns, self.keys, self.edited_keys, self.delays = columns, [], [], []
+        self.created = bytearray(events)
 
 
 @cython.final
@@ -46,7 +48,7 @@ cdef class Express:
         for event in events:
             if not (type(event) is self.events.kind or type(event) is decoded_type):
                 return
-            lane = self.lane_of(self.events.get(event, RESOURCE)) if self.is_ordinary(event, latest) else None
+            lane = self.lane_of(self.events.get(event, RESOURCE), len(events)) if self.is_ordinary(event, latest) else None
             key = None if lane is None else self.key_of(event, lane.columns)
             if key is None:
                 return
@@ -56,12 +58,12 @@ cdef class Express:
             self.found.append(lane)
             self.found.append(key)
 
-    cdef Lane lane_of(self, resource):
+    cdef Lane lane_of(self, resource, Py_ssize_t events):
         if resource not in self.readers:
             resource = ""
         lane = self.lanes.get(resource)
         if lane is None and resource in self.readers:
-            lane = self.lanes[resource] = Lane(self.readers[resource])
+            lane = self.lanes[resource] = Lane(self.readers[resource], events)
         return <Lane>lane
 
     cdef object key_of(self, event, ColumnReader columns):
@@ -133,6 +135,8 @@ cdef class Express:
             lane.unchanged += 1
         else:
             lane.applied += 1
+        if snapshot.has_created:
+            lane.created[number] = NO_LINK
         if not (snapshot.own or self.is_scan):
             lane.delays.append(snapshot.received - snapshot.time)
         if not (self.is_scan or (snapshot.own and outcome is UNCHANGED)):

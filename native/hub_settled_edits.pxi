@@ -14,6 +14,7 @@ cdef class Snapshot:
 
     cdef object key, time, version, received, ref, correlation, transaction, trace
     cdef bint baseline, own
+    cdef bint has_created  # its record; this is a result
     cdef bytes packed  # the fields: typed, and with personal data sealed
     cdef dict clear  # the fields in clear text; None if they are in `packed`
 
@@ -29,7 +30,9 @@ cdef class SettledReader:
     cdef frozenset special, ranked
     cdef dict maps  # by key; None if no service has written to any
     cdef list changes
-    cdef int64_t version_min
+    cdef readonly int64_t version_min  # which new records get
+    cdef object echoed_transaction
+    cdef bytes first_echo  # of that transaction in this page: its packed version
 
     def __cinit__(self, SettledRows records not None, flow, dict maps, list changes not None, is_valid,
                   int64_t version_min):
@@ -61,7 +64,8 @@ cdef class SettledReader:
 
     cdef str take_snapshot(self, Snapshot snapshot):
         """Return the outcome, or None."""
-        if self.records.is_absent(snapshot.key):
+        snapshot.has_created = self.records.is_absent(snapshot.key)
+        if snapshot.has_created:
             return self.create(snapshot)
         return self.update(snapshot) if self.records.load(snapshot.key) else None
 
@@ -98,8 +102,8 @@ cdef class SettledReader:
         if snapshot.own and self.has_written(link):
             if not (is_newer and self.take_echo(link) and self.note(&row.links[link], snapshot)):
                 return None
-            return UNCHANGED if self.records.store(snapshot.key, None, None) else None
-        if self.is_valid is not None and (self.has_part(link, LACKS) or not self.validates(snapshot)):
+            return UNCHANGED if self.records.store_link(snapshot.key, link, self.shared_version(snapshot), None) else None
+        if self.is_valid is not None and (self.row.has_part(link, LACKS) or not self.validates(snapshot)):
             return None
         return self.take_edits(snapshot, link, is_newer)
 
@@ -114,14 +118,7 @@ cdef class SettledReader:
         return True
 
     cdef bint has_written(self, int link) noexcept:
-        return self.row.links[link].creation != NOT_SENT or self.has_part(link, SEEN)
-
-    cdef bint has_part(self, int link, Part part) noexcept:
-        cdef Py_ssize_t index
-        for index in range(self.row.field_count):
-            if self.row.fields[index].cells[link].parts & part:
-                return True
-        return False
+        return self.row.links[link].creation != NOT_SENT or self.row.has_part(link, SEEN)
 
     cdef bint is_changed(self, Field* field, int link) except -1:
         return field.given.size != 0 and not self.row.same(field.given, self.row.known(field, link))
@@ -134,6 +131,12 @@ cdef class SettledReader:
         return as_time(snapshot.received, &link.synced)
 
     # -- echoes
+
+    cdef Span shared_version(self, Snapshot snapshot) except *:
+        """No reader sees a system between two changes of one transaction, so these can count as one."""
+        if not snapshot.transaction or snapshot.transaction != self.echoed_transaction:
+            self.echoed_transaction, self.first_echo = snapshot.transaction, self.row.codec.pack(snapshot.version)
+        return span_of(self.first_echo)
 
     cdef bint take_echo(self, int link) except -1:
         cdef Row row = self.row
@@ -174,7 +177,7 @@ cdef class SettledReader:
         cdef Time time
         cdef bint edited = False
         cdef dict new = {}
-        if under_way(&row.links[link]) or self.has_part(link, PENDING) or not as_time(snapshot.time, &time):
+        if under_way(&row.links[link]) or self.row.has_part(link, PENDING) or not as_time(snapshot.time, &time):
             return None
         for index in range(row.field_count):
             field = &row.fields[index]

@@ -19,6 +19,7 @@ cdef enum Part:
     DIFFERS = 4
     LACKS = 8
     PENDING = 16
+    ANY_PART = 31
 
 cdef Time NEVER = Time(-2, False)
 cdef Time BLANK = Time(-1, False)
@@ -171,6 +172,13 @@ cdef class Row:
             if equal_bytes(self.links[index].name, span_of(packed_name)):
                 return index
         return -1
+
+    cdef bint has_part(self, int link, Part part) noexcept:
+        cdef Py_ssize_t index
+        for index in range(self.field_count):
+            if self.fields[index].cells[link].parts & part:
+                return True
+        return False
 
     cdef int add_link(self, Span name) noexcept:
         """Add a link that has no state of its own, and return its index. There must be room."""
@@ -486,92 +494,3 @@ cdef int put_part(Buffer* out, Cell* cell, Part part) except -1:
         put_span(out, cell.pending)
         put_time(out, cell.pending_time)
     return 0
-
-
-@cython.final
-cdef class SettledRows:
-    """The settled records of one entity in a unit of work; see `records.work.EntityWork`, whose dicts it shares."""
-
-    cdef Row row
-    cdef dict rows, link_rows, expanded
-    cdef Py_ssize_t bytes_max  # of a row
-    cdef list writers  # (the name of a two-way flow's link, the same packed)
-    cdef list batches  # (versions by key, the packed name of the link, its creation, when it was synced, lowest, highest)
-    cdef int stored_links  # of `row`, those that it has without the batches
-    cdef readonly dict changed  # by key, the updates for the map of each record whose row has changed
-    cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
-
-    def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
-                  dict expanded not None, writers, Py_ssize_t bytes_max, creation_batches):
-        self.row = Row(codec, unpack)
-        self.rows, self.link_rows, self.expanded, self.bytes_max = rows, link_rows, expanded, bytes_max
-        self.writers = [(name, codec.pack(name)) for name in writers]
-        self.batches = [
-            (versions, codec.pack(batch.link), int(batch.creation), batch.synced, lowest, highest)
-            for batch, versions, lowest, highest in creation_batches
-        ]
-        self.changed, self.due = {}, {name: [] for name in writers}
-
-    cdef bint is_absent(self, key) except -1:
-        """Whether a record was loaded, and the hub has no trace of it."""
-        return self.rows.get(key, False) is None and key not in self.link_rows and key not in self.expanded
-
-    cdef bint load(self, key) except -1:
-        """Read a record into `row`, if it was loaded and is settled."""
-        packed = self.rows.get(key)
-        if packed is None or key in self.link_rows or key in self.expanded or not self.row.read(packed):
-            return False
-        self.stored_links = self.row.link_count
-        return self.add_batch_links(key)
-
-    cdef bint add_batch_links(self, key) except -1:
-        """`creation_batches.with_links`. Returns false if there is no room."""
-        cdef Row row = self.row
-        cdef Link* link
-        cdef tuple batch
-        for batch in self.batches:
-            if not <int64_t>batch[4] <= row.version <= <int64_t>batch[5] or row.find_link(batch[1]) >= 0:
-                continue
-            version = (<dict>batch[0]).get(key)
-            if version is None or <int64_t>version != row.version:
-                continue
-            if row.link_count == LINKS_MAX:
-                return False
-            link = &row.links[row.add_link(span_of(batch[1]))]
-            link.creation = <Creation><int>batch[2]
-            if not as_time(batch[3], &link.synced):
-                return False
-        return True
-
-    def store_batch_links(self, keys):
-        """Give the rows of settled records the links that only batches have. Returns the keys that it leaves."""
-        return [
-            key
-            for key in keys
-            if not (self.load(key) and (self.row.link_count == self.stored_links or self.store(key, None, None)))
-        ]
-
-    cdef bint store(self, key, dict updates, planned_by) except -1:
-        """Keep `row` as the record's row. Returns false, and has changed nothing, if it is too large.
-
-        The link `planned_by` is being written to, so the record is not due there.
-        """
-        cdef bytes packed = self.row.pack()
-        if len(packed) > self.bytes_max:
-            return False
-        self.rows[key] = packed
-        earlier = self.changed.get(key)
-        self.changed[key] = earlier | updates if earlier and updates else earlier or updates
-        for name, packed_name in self.writers:
-            if name != planned_by and self.is_due(self.row.find_link(packed_name)):
-                (<list>self.due[name]).append(key)
-        return True
-
-    cdef bint is_due(self, int link) except -1:
-        cdef Py_ssize_t index
-        if link < 0:
-            return True
-        for index in range(self.row.field_count):
-            if self.row.is_outdated(&self.row.fields[index], link):
-                return True
-        return False

@@ -4,9 +4,6 @@
 # It takes creations of whole records and updates of edited fields. For anything else it returns false and has changed
 # nothing.
 
-cdef enum:
-    LINK_BYTES = 1024  # more than a new link adds to a row
-
 
 @cython.final
 cdef class SettledWriter:
@@ -16,7 +13,6 @@ cdef class SettledWriter:
     cdef Row row
     cdef object flow, link, intent_type
     cdef object creations, digest  # for the plan under way
-    cdef dict versions  # of `creations`
     cdef ItemBuilder builder  # None unless the flow's key and fields are plain columns
     cdef bytes link_name
 
@@ -32,7 +28,7 @@ cdef class SettledWriter:
 
         `creations` is an empty `intent.Creations`, whose id is that of the batch. `digest` shortens a key for an id.
         """
-        self.creations, self.versions, self.digest = creations, creations.versions, digest
+        self.creations, self.digest = creations, digest
         return [key for key in keys if not self.plan_record(key, items)]
 
     cdef bint plan_record(self, key, list items) except -1:
@@ -56,15 +52,12 @@ cdef class SettledWriter:
         item = self.packed_creation(key, packed) or self.decoded_creation(key, len(items))
         if item is None:
             return True
-        cdef bint is_packed = item.intent is self.creations
-        if link < 0 and is_packed and self.versions is not None and len(packed) <= self.records.bytes_max - LINK_BYTES:
-            self.versions[key] = row.version
-        elif link < 0 or link >= self.records.stored_links:  # the batch of an earlier attempt is never answered
-            if link < 0:
-                row.links[row.add_link(span_of(self.link_name))].creation = SENT
-            if not self.records.store(key, None, self.link):
+        if link < 0:
+            link = row.add_link(span_of(self.link_name))
+            row.links[link].creation = SENT
+            if not self.records.store_link(key, link, row.links[link].version, self.link):
                 return False
-        if is_packed:
+        if item.intent is self.creations:
             self.creations.rows[key] = packed
         items.append(item)
         return True
@@ -172,9 +165,7 @@ cdef class SettledWriter:
             return False
         if ref is not None:
             row.links[link].ref = row.packed(ref)
-        elif link >= self.records.stored_links and getattr(intent, "answered", None) == when:
-            return True  # its batch says the same
-        return self.records.store(write.key, None, None)
+        return self.records.store_link(write.key, link, row.links[link].version, None)
 
     cdef bint confirm_creation(self, int link) noexcept:
         if self.row.links[link].creation == SENT:

@@ -7,7 +7,8 @@ from crdtsync.hub.connector import Event, Result, Write
 from crdtsync.hub.core.pages import Arrival, Finding, Item, Origin, Reading
 from crdtsync.hub.links.intent import Creations
 from crdtsync.hub.logs.change_log import Change, ChangedRecord, PackedChange
-from crdtsync.hub.records.creation_batches import Members
+from crdtsync.hub.records.shared_links import SharedLinks
+from crdtsync.hub.records.work import Layout
 
 __test__: dict[str, Any]  # Cython makes one in every module
 
@@ -41,14 +42,15 @@ class SettledRows:
         rows: dict[str, bytes | None],
         link_rows: dict[str, Any],
         expanded: dict[str, Any],
-        writers: Iterable[str],
+        layout: Layout,
         bytes_max: int,
-        creation_batches: Iterable[Members],
+        shared_links: SharedLinks | None,
     ) -> Self: ...
-    def store_batch_links(self, keys: Iterable[str]) -> list[str]: ...
 
 @final
 class SettledReader:
+    @property
+    def version_min(self) -> int: ...
     def __new__(
         cls,
         records: SettledRows,
@@ -146,7 +148,9 @@ class Lane:
     def applied(self) -> int: ...
     @property
     def unchanged(self) -> int: ...
-    def __new__(cls, columns: ColumnReader) -> Self: ...
+    @property
+    def created(self) -> bytearray: ...
+    def __new__(cls, columns: ColumnReader, events: int) -> Self: ...
 
 @final
 class Express:

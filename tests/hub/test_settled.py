@@ -25,10 +25,10 @@ from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.express import Express
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.outbound import creations
 from crdtsync.hub.outbound import settled as outbound
 from crdtsync.hub.outbound.backlog import Backlog
 from crdtsync.hub.outbound.two_way import TwoWay
+from crdtsync.hub.records import shared_links
 from crdtsync.hub.records.merged import Merged
 from crdtsync.hub.records.settling import essentials
 from crdtsync.hub.records.work import Work
@@ -160,7 +160,6 @@ class Run:
     def write(self, name):
         """Yields wherever other threads can run."""
         writer, database = self.writers[name], self.databases[name]
-        assert not list(writer.tidy_up())
         items = sorted(writer.plan(list(KEYS)).items, key=lambda item: item.write.key)
         for write in (item.write for item in items):
             self.writes.append(
@@ -211,9 +210,8 @@ def play(monkeypatch):
     def play(seed, name, format):
         clock = Clock()
         monkeypatch.setattr(SYSTEM_CLOCK, "time", clock.time)
-        monkeypatch.setattr(creations, "KEYS_MIN", 1 if seed % 4 else 3)
-        monkeypatch.setattr(creations, "KEYS_MAX", 1 + seed % 2)
-        monkeypatch.setattr(creations, "ECHO_SECONDS", 1000 if seed % 3 else 0)
+        monkeypatch.setattr(shared_links, "RECORDS_MIN", 1 if seed % 4 else 3)
+        monkeypatch.setattr(shared_links, "STATES_MAX", 60 if seed % 3 else 2)
         with crdtsync.open(None) as node:
             for observed in Run(node, clock, seed, name, format).steps():
                 for key in KEYS:  # the id of an open conflict is random

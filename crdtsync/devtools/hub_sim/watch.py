@@ -19,7 +19,7 @@ from crdtsync.errors import CrdtsyncError
 from crdtsync.hub.commerce.customers import pairing, people, recognition
 from crdtsync.hub.connector import TransactionRefused, Unavailable
 from crdtsync.hub.ids import blocks, pairs, tables
-from crdtsync.hub.outbound import creations
+from crdtsync.hub.records import shared_links
 from crdtsync.hub.runtime import runner
 from crdtsync.hub.tasks.steps import Task
 from crdtsync.hub.tasks.worker import Worker
@@ -115,9 +115,8 @@ def watching(world: World) -> Iterator[None]:
         sizes = Random(f"ids {world.seed}")
         stack.enter_context(mock.patch.object(blocks, "PAIRS_MIN", sizes.choice([1, 2, blocks.PAIRS_MIN])))
         stack.enter_context(mock.patch.object(pairs, "DENSE_MIN", sizes.choice([2, pairs.DENSE_MIN])))
-        # Likewise, fewer creations share a stored batch, and that may be removed before their echoes.
+        # Likewise, fewer records share their links, and these may run out of room.
         sizes = Random(f"creations {world.seed}")
-        stack.enter_context(mock.patch.object(creations, "KEYS_MIN", sizes.choice([1, 1, 2, creations.KEYS_MIN])))
-        stack.enter_context(mock.patch.object(creations, "KEYS_MAX", sizes.choice([2, 100])))
-        stack.enter_context(mock.patch.object(creations, "ECHO_SECONDS", sizes.choice([0.1, 10])))
+        records_min, states_max = sizes.choice([1, 1, 2, shared_links.RECORDS_MIN]), sizes.choice([2, 60, 60])
+        stack.enter_context(mock.patch.multiple(shared_links, RECORDS_MIN=records_min, STATES_MAX=states_max))
         yield

@@ -18,7 +18,6 @@ from crdtsync.hub.logs.change_log import ChangeLog
 from crdtsync.hub.logs.copies import Copies
 from crdtsync.hub.merge.ledgers import add_entries
 from crdtsync.hub.merge.posts import write_posts
-from crdtsync.hub.records.creation_batches import Unwritten
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import compiled, state
 from crdtsync.hub.store.pieces import ids_in
@@ -44,7 +43,8 @@ class Committer:
         self.map_followers: dict[str, MapFollower] = {}  # by entity
         self.flow_followers: dict[str, dict[str, FlowFollower]] = defaultdict(dict)  # by entity and flow
         self.link_followers: dict[str, Consumer] = {}  # by entity; they look for the edits that other nodes have read
-        self.unwritten: dict[str, dict[str, Unwritten]] = defaultdict(dict)  # by entity and flow
+        # By entity, flow and key, the rows from which creations were planned.  A record is removed when it is written.
+        self.planned_rows: dict[str, dict[str, dict[str, bytes]]] = defaultdict(dict)
         self._noted: dict[int, set[str]] = {}  # see `noting_references`
 
     @contextmanager
@@ -103,8 +103,8 @@ class Committer:
                 ignored_by = [follower.consumer for follower in followers if follower.may_ignore(batch)] + merged_for
                 copied = [self._copied(work, batch)] if is_copied else []
                 bystanders = self._bystanders(work, batch)
-                with self._telling_creations(batch):
-                    self._write([*batch, self._logged_changes(work, batch, step), *copied], ignored_by + bystanders)
+                self._forget_planned_rows(batch)
+                self._write([*batch, self._logged_changes(work, batch, step), *copied], ignored_by + bystanders)
                 concerned |= {flow for flow in flows if flow.consumer not in ignored_by}
         finally:
             concerned |= {flow for flow in flows if flow.handed}
@@ -112,20 +112,11 @@ class Committer:
                 if follower.is_idle or follower in concerned:
                     follower.news.set()
 
-    @contextmanager
-    def _telling_creations(self, parts: list[Part]) -> Iterator[None]:
-        """Tell the flows that have creation batches which records the block writes."""
-        is_written = False
-        try:
-            yield
-            is_written = True
-        finally:
-            for part in parts:
-                for unwritten in list(self.unwritten[part.entity].values()):
-                    if is_written and not part.expanded:
-                        unwritten.note_linked(part.keys)
-                    else:
-                        unwritten.note_changed(part.keys)
+    def _forget_planned_rows(self, parts: list[Part]) -> None:
+        for part in parts:
+            for rows in list(self.planned_rows[part.entity].values()):
+                for key in rows.keys() & part.keys:
+                    del rows[key]
 
     def _erase_copies(self, work: Work) -> None:
         """Of the records that are being erased, or of which another node's rows have arrived after their erasure."""

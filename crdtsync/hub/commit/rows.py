@@ -56,6 +56,8 @@ def parts_of(work: Work, *, owns_records: bool) -> Iterator[Part]:
     """In the order in which to write them."""
     yield from (Part({key: packed}) for key, packed in _packed(work.early).items())
     for records in work.entities.values():
+        if records.shared_links is not None:
+            yield from (Part({key: packed}) for key, packed in _packed(records.shared_links.changed_rows()).items())
         if records.settled is not None and (changed := records.settled.changed):
             yield from _settled_parts(records, list(changed), changed)
         yield from _derived_parts(records)

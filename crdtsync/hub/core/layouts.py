@@ -81,6 +81,7 @@ class Layouts(dict[str, Layout]):
             renames=standing.format >= 2 and standing.merging and self._runs_all(entity),
             copies=standing.format >= 2 and standing.merging and bool(links) and not standing.alone,
             format=standing.format,
+            links_ever=len(self.links[entity]),
         )
 
     def _runs_all(self, entity: str) -> bool:

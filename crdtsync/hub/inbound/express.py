@@ -21,9 +21,10 @@ from crdtsync.hub.extension import Reader
 from crdtsync.hub.inbound.arrivals import CLOCK_AHEAD_MAX
 from crdtsync.hub.kit.packed import PackedEvent
 from crdtsync.hub.mapping.stage import FlowMapping
+from crdtsync.hub.records.shared_links import Page
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.spec import Flow
-from crdtsync.hub.store import codec, compiled
+from crdtsync.hub.store import codec, compiled, state
 
 if TYPE_CHECKING:
     from crdtsync.hub._native import ColumnReader
@@ -82,6 +83,9 @@ class Express:
             records.load_maps(lane.edited_keys)
             lane.reader, lane.may_overtake = way.reader.settled.reader(work), way.reader.may_be_overtaken(work)
         left = express.take(events, f"{page_id}-")
+        for way, lane in used:
+            if lane.reader is not None:
+                _share_links(work, way.flow, Page(lane.reader.version_min, page_id), lane.created)
         counts = [
             FlowCounts(way.flow.name, {"applied": lane.applied, "unchanged": lane.unchanged}, lane.delays)
             for way, lane in used
@@ -95,3 +99,13 @@ class Express:
         if origin.kind == "scan" and origin.baseline and (way := self._ways.get(origin.flow)):
             return {way.flow.resource: way}, {way.flow.resource: way.columns}
         return {}, {}
+
+
+def _share_links(work: Work, flow: Flow, page: Page, created: bytearray) -> None:
+    """Let the records that a flow has created share their links to the other two-way systems."""
+    records = work.entity(flow.entity)
+    layout, shared = records.layout, records.shared_links
+    if shared is None or not layout.alone:
+        return
+    if shared.begin(page, created, layout.writers - {flow.link}) and layout.format < state.FORMAT_MAX:
+        work.early[state.FORMAT_KEY] = state.FORMAT_MAX

@@ -72,6 +72,3 @@ class Creations(Intent):
     """The one intent of all writes in a batch that create settled records.  Its values have only EXISTS."""
 
     rows: dict[str, bytes] = {}  # by key, as they were planned; see `outbound.settled.own_intent`
-    # By key, of the records whose links are left to a stored batch; see `records/creation_batches.py`.  None: no batch.
-    versions: dict[str, int] | None = None
-    answered: float | None = None  # when, if the batch says so

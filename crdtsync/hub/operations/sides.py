@@ -28,6 +28,7 @@ from crdtsync.hub.privacy.screen import Screen, Withheld
 from crdtsync.hub.records.merged import Merged, Published
 from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.settled import Creation, Settled
+from crdtsync.hub.records.shared_links import SharedLinks
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.stored import is_settled, load_published, read_published
 from crdtsync.hub.records.work import Work
@@ -146,15 +147,17 @@ class Side:
             return records
         keys = [key for key, _ in records]
         rows = store.rows.packed(state.merged_prefix(self.flow.entity), keys)
-        link_rows = store.rows.packed(self.route.link_prefix, keys)
+        link_rows, shared = store.rows.packed(self.route.link_prefix, keys), SharedLinks(store.rows, self.flow.entity)
         return [
             (key, event)
             for (key, event), row, link_row in zip(records, rows, link_rows, strict=True)
-            if row is None or link_row is not None or not is_settled(row) or not self._agrees(key, event, row)
+            if row is None or link_row is not None or not is_settled(row) or not self._agrees(key, event, row, shared)
         ]
 
-    def _agrees(self, key: str, event: Event, row: bytes) -> bool:
+    def _agrees(self, key: str, event: Event, row: bytes, shared: SharedLinks) -> bool:
         settled, name = Settled.unpack(row), self.flow.link
+        if all(link.name != name for link in settled.links):
+            shared.add_to(settled)
         link = next((link for link in settled.links if link.name == name), None)
         if link is None or link.pending or link.creation not in (Creation.NONE, Creation.DONE):
             return False

@@ -112,8 +112,7 @@ class OutboundFlows:
             holds = [partial(why_writes_wait, pipeline, self._context.witnesses, flow)]
             holds += [lambda: not source.may_write(flow)] if route.two_way else []
             holds += [source.is_poll_due] if route.two_way and flow.schedule else []  # a run reads before it writes
-        chores: list[Callable[[], Steps[bool]]] = [planner.tidy_up] if isinstance(planner, TwoWay) else []
-        return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, holds, chores)
+        return FlowParts(pipeline, route, source, worker, first_copy, planner, dues, is_ordered, holds, chores=[])
 
     def _add_group(self, flows: list[Delivery], *, is_joint: bool) -> None:
         first = flows[0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 
@@ -13,9 +14,8 @@ from crdtsync.hub.edits.aliases import note_aliases
 from crdtsync.hub.edits.slow_reads import SlowReads
 from crdtsync.hub.extension import Levels
 from crdtsync.hub.links.edit import EXISTS, NEVER, UNKNOWN, Snapshot
-from crdtsync.hub.links.intent import Intent
+from crdtsync.hub.links.intent import Creations, Intent
 from crdtsync.hub.links.link import Link
-from crdtsync.hub.outbound.creations import CreationBatches
 from crdtsync.hub.outbound.failures import Failures
 from crdtsync.hub.outbound.items import item_for_intent
 from crdtsync.hub.outbound.settled import SettledWrites, own_intent
@@ -29,7 +29,6 @@ from crdtsync.hub.records.places import Places
 from crdtsync.hub.records.record import Record
 from crdtsync.hub.records.spellings import Spellings
 from crdtsync.hub.records.work import Work
-from crdtsync.hub.tasks.steps import Steps
 
 
 class TwoWay:
@@ -38,16 +37,11 @@ class TwoWay:
         self._pipeline, self._route, self._flow, self._mapper = pipeline, route, route.flow, route.mapper
         self._ledgers = route.mapper.fields.ledgers
         self._settled, self._slow_reads = SettledWrites(route), slow_reads or SlowReads()
-        self._forms, self._batches = StoredForms(pipeline.config, route), CreationBatches(pipeline, route)
+        self._forms = StoredForms(pipeline.config, route)
+        self._planned_rows = pipeline.committer.planned_rows[route.flow.entity]
         self._dependents = Dependents.of(pipeline.state, route)
         self.levels = route.extension.level_planner(route)
         self.failures = Failures(pipeline.config, pipeline.state, route)
-
-    def tidy_up(self) -> Steps[bool]:
-        """A chore between two turns."""
-        self._batches.remove_old()
-        yield from ()
-        return False
 
     # -- plan
 
@@ -61,7 +55,7 @@ class TwoWay:
             records = work.entity(self._flow.entity)
             keys, plan.placed = Places(work, self._route).writable(keys)
             records.load(keys)
-            creations = self._batches.begin(work, records, keys)
+            creations = Creations(work.clock.unique_id(), {EXISTS: True}, {}, {}, -math.inf)
             for key in self._settled.plan(records, keys, creations, plan.items):
                 record = records.record(key)
                 link = work.link(record, self._route.link_prefix)
@@ -77,7 +71,8 @@ class TwoWay:
                     plan.items.append(item)
             self._prepare_creations(work, [item.write for item in plan.items if _creates(item)])
             self._spell(work, plan.items)
-            self._batches.note_sent(work, creations)
+            if creations.rows and records.layout.alone:
+                self._planned_rows.setdefault(self._flow.name, {}).update(creations.rows)
             self._pipeline.in_flight.items[self._route.link_prefix] = plan.items
         return plan
 
@@ -213,9 +208,9 @@ class TwoWay:
         now = self._pipeline.clock.time()
         with self._pipeline.work() as work:
             self._learn_spellings(work, items, results)
-            if (untouched := self._batches.note_answered(work, items, now)) and not self.failures.any:
-                items, results = _without_successes_of(untouched, items, results)
-            records = work.entity(self._flow.entity)
+            records, unchanged = work.entity(self._flow.entity), self._planned_rows.pop(self._flow.name, {})
+            if records.layout.alone:  # so no other node has written them either
+                records.rows.update(unchanged)
             records.load([item.write.key for item in items])
             for item in items if self._mapper.stamped_fields else [item for item in items if item.renamed_to]:
                 records.record(item.write.key)  # which keeps the compiled routine from that key's record
@@ -309,18 +304,6 @@ class TwoWay:
 
 def _creates(item: Item) -> bool:
     return item.intent is not None and item.intent.values.get(EXISTS) is True
-
-
-def _without_successes_of(
-    intents: set[str], items: list[Item], results: list[Result]
-) -> tuple[list[Item], list[Result]]:
-    """Without the items that have one of these ids of intents, and whose results say no more than `ok`."""
-    rest = [
-        index
-        for index, (item, result) in enumerate(zip(items, results, strict=True))
-        if not (result.event is None and result.status == "ok" and item.intent and item.intent.id in intents)
-    ]
-    return [items[index] for index in rest], [results[index] for index in rest]
 
 
 def _was_deleted_unpublished(merged: Merged) -> bool:

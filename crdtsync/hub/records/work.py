@@ -10,9 +10,10 @@ from msgspec import Struct
 
 from crdtsync.hub.links.link import Link
 from crdtsync.hub.logs.change_log import Change, PackedChange
-from crdtsync.hub.records import creation_batches, stored
+from crdtsync.hub.records import stored
 from crdtsync.hub.records.record import PostedMovement, Record
 from crdtsync.hub.records.settled import MARK, SETTLED_BYTES_MAX
+from crdtsync.hub.records.shared_links import SharedLinks
 from crdtsync.hub.store import codec, compiled, state
 from crdtsync.hub.store.state import LinkInfo, State
 
@@ -32,6 +33,7 @@ class Layout(Struct, frozen=True):
     renames: bool = False  # it writes all rows that a rename changes
     copies: bool = False  # the rows that it writes are copied; see `logs/copies.py`
     format: int = 1  # that all hubs can read
+    links_ever: int = 0  # the number of all that it has had, merged or not
 
     @property
     def withdraws(self) -> bool:
@@ -72,7 +74,7 @@ class EntityWork:
         self._link_rows: dict[str, dict[str, bytes]] = {}  # by key and prefix; only keys that have any
         self.maps: dict[str, dict[str, Any]] | None = None if untouched else {}  # by key; see `load_maps`
         self.assumed_maps: dict[str, dict[str, Any]] = {}  # by key, what the merge takes in place of a stored map
-        self.creation_batches = creation_batches.load(store.rows, layout.links) if len(layout.links) > 1 else []
+        self.shared_links = SharedLinks(store.rows, entity) if layout.links_ever > 1 else None
         self.settled: SettledRows | None = None  # the records that the compiled shortcuts change without expanding them
         if layout.settles and compiled.AVAILABLE:
             self.settled = compiled.native.SettledRows(
@@ -81,9 +83,9 @@ class EntityWork:
                 self.rows,
                 self._link_rows,
                 self.expanded,
-                layout.writers,
+                layout,
                 SETTLED_BYTES_MAX,
-                self.creation_batches,
+                self.shared_links,
             )
 
     def load(self, keys: Iterable[str], *, is_first_copy: bool = False) -> None:
@@ -140,8 +142,8 @@ class EntityWork:
         record = self.expanded.get(key)
         if record is None:
             row = self.row(key)
-            if self.creation_batches:
-                row = creation_batches.with_links(row, key, self.creation_batches)
+            if self.shared_links is not None:
+                row = self.shared_links.completed(row)
             merged, links = stored.read_record(row)
             inherited = {state.link_prefix(self.entity, name): link for name, link in links.items()}
             record = self.expanded[key] = Record(self.entity, key, merged, self.clock, inherited)
@@ -214,7 +216,7 @@ class Work:
     def entity(self, name: str) -> EntityWork:
         found = self.entities.get(name)
         if found is None:
-            layout = self._layouts.get(name) or Layout(merged_links(self.state.links(name)))
+            layout = self._layouts.get(name) or _layout_for_reading(self.state.links(name))
             found = self.entities[name] = EntityWork(self.state, name, layout, untouched=self._is_untouched(name))
         return found
 
@@ -262,6 +264,10 @@ class Work:
         if key not in self._read:
             self._read[key] = self.state.rows.load(key, decode)
         return self._read[key]
+
+
+def _layout_for_reading(links: Mapping[str, LinkInfo]) -> Layout:
+    return Layout(merged_links(links), links_ever=len(links))
 
 
 def merged_links(links: Mapping[str, LinkInfo]) -> dict[str, LinkInfo]:

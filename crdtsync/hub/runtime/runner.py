@@ -394,7 +394,7 @@ class Hub:
             "systems": list(self.config.systems),
             "roles": [*self._held, *self._released],
             "workers": {name: each for name, each in self.workers().items() if _is_reported(name, each)},
-            "format": state.FORMAT,
+            "format": state.FORMAT_MAX,
             "id_blocks": True,  # it can read them; see ids/blocks.py
             "awaited": self._awaited,
         }

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from crdtsync import Bucket, Client, Node
 
 T = TypeVar("T")
-FORMAT = 2  # the latest.  A cluster stays at format 1 until all its hubs can read this one; see `runtime/upgrade.py`
+FORMAT = 2  # of a new state.  A cluster stays at format 1 until all its hubs can read this; see `runtime/upgrade.py`
+FORMAT_MAX = 3  # which a hub that is alone sets with its first row of `records/shared_links.py`
 KEY_BYTES_MAX = 180  # of a record's key, which leaves room for the longest prefix below
 ROW_BYTES_MAX = 900_000  # below the store's default limit for one value
 
@@ -230,8 +231,8 @@ class State:
     def check_format(self) -> bool:
         """Whether a hub has run here.  Raises ConfigError if it was a later version."""
         found = self.rows.get(FORMAT_KEY)
-        if found is not None and found > FORMAT:
-            raise ConfigError(f"The hub's state has format {found}; this version reads {FORMAT}. Upgrade crdtsync.")
+        if found is not None and found > FORMAT_MAX:
+            raise ConfigError(f"The hub's state has format {found}; this version reads {FORMAT_MAX}. Upgrade crdtsync.")
         return found is not None
 
     def is_paused(self, flow: str) -> bool:

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.records.creation_batches import CREATING
+from crdtsync.hub.records.shared_links import SHARED
 from tests.hub.helpers import until
 from tests.hub.whole_databases.comparison import await_equal
 from tests.hub.whole_databases.databases import has, init
@@ -46,7 +46,7 @@ def test_edits_between_a_write_and_its_confirmation_count(pair, connect, confirm
     for database in pair:
         has(database, "SELECT id, name FROM item WHERE id < 5 ORDER BY id", [(1, "Theirs"), (3, "Ours")])
     await_equal(source, target, 20)
-    until(lambda: not list(running.node.keys(CREATING)))
+    assert list(running.node.keys(SHARED))
     assert [each for each in confirmed if int(each[0]) > 4] == [(str(key), False) for key in range(5, 301)]
 
 

@@ -1,4 +1,4 @@
-"""A bulk creation is stored once for its batch, and each record's row is written again only for its echo."""
+"""The records of a bulk creation share their links, so each one's row is written only once."""
 
 from collections import Counter
 
@@ -11,14 +11,14 @@ from crdtsync.hub.core.layouts import Standing
 from crdtsync.hub.core.pages import Origin
 from crdtsync.hub.core.pipeline import Pipeline
 from crdtsync.hub.inbound.intake import Intake
-from crdtsync.hub.outbound import creations
 from crdtsync.hub.outbound.two_way import TwoWay
-from crdtsync.hub.records.creation_batches import CREATING
+from crdtsync.hub.records import shared_links
+from crdtsync.hub.records.shared_links import SHARED
 from crdtsync.hub.records.work import Work
 from crdtsync.hub.store import compiled, state
 from tests.hub.helpers import flow, system
 
-pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines make batches")
+pytestmark = pytest.mark.skipif(not compiled.AVAILABLE, reason="only the compiled routines share links")
 
 FILE = "[entities.item]" + system("a") + system("b") + flow("a", "both") + flow("b", "both")
 KEYS = [str(number) for number in range(1, 31)]
@@ -27,23 +27,19 @@ KEYS = [str(number) for number in range(1, 31)]
 class Hub:
     """Another instance on the same node stands for the hub after a kill."""
 
-    def __init__(self, node):
-        self.node, self.pipeline = node, Pipeline(node, parse(FILE))
+    def __init__(self, node, file=FILE):
+        self.node, self.pipeline = node, Pipeline(node, parse(file))
         self.writer = TwoWay(self.pipeline, self.pipeline.routes["b.item"])
 
-    def read(self, system, version, keys, x, own=False):
-        events = [Event("", {"id": key, "x": x}, x is None, "", 1000.0 + version, version, own=own) for key in keys]
+    def read(self, system, version, keys, x, own=False, **more):
+        more = {"own": own, "type": "insert", "transaction": str(version)} | more
+        events = [Event("", {"id": key, "x": x}, x is None, "", 1000.0 + version, version, **more) for key in keys]
         Intake(self.pipeline, system).apply(events, Origin("stream", 2000))
 
     def deliver(self, keys, results=None):
         items = self.writer.plan(keys).items
         self.writer.confirm(items, [(results or {}).get(item.write.key, Result()) for item in items], Counter())
         return {item.write.key: None if item.write.deleted else item.write.changed for item in items}
-
-    def tidy_up(self):
-        """Returns whether batches are left."""
-        list(self.writer.tidy_up())
-        return bool(list(self.node.keys(CREATING)))
 
     def rows(self):
         return self.pipeline.state.rows.packed(state.merged_prefix("item"), KEYS)
@@ -61,18 +57,63 @@ def hub():
         yield hub
 
 
-def test_only_the_echo_writes_the_rows(hub):
+def test_neither_the_write_nor_its_echo_changes_the_rows(hub):
     before = hub.rows()
     assert hub.deliver(KEYS) == {key: {"x": 1} for key in KEYS}
-    assert hub.rows() == before
-    assert all(link.exists for link in hub.links())
+    assert all(link.exists and link.pending for link in hub.links())
     assert hub.deliver(KEYS) == {}
-    assert hub.tidy_up()
     hub.read("b", 1, KEYS, 1, own=True)
-    links = hub.links()
-    assert not hub.tidy_up()
-    assert hub.links() == links
-    assert all(link.known == {"x": 1, "": True} and not (link.edits or link.pending) for link in links)
+    assert hub.rows() == before
+    assert len(list(hub.node.keys(SHARED))) == 1
+    assert all(link.known == {"x": 1, "": True} and not (link.edits or link.pending) for link in hub.links())
+    assert Hub(hub.node).deliver(KEYS) == {}
+
+
+def test_later_edits_and_deletions_pass_both_ways(hub):
+    hub.deliver(KEYS)
+    hub.read("b", 1, KEYS, 1, own=True)
+    hub.read("a", 2, ["1"], 2)
+    hub.read("a", 3, ["2"], None)
+    hub.read("b", 4, ["3"], 4)
+    hub.read("b", 5, ["4"], None)
+    assert hub.deliver(KEYS) == {"1": {"x": 2}, "2": None}
+    assert [hub.node.get(f"item:{key}") for key in "12345"] == [{"x": 2}, None, {"x": 4}, None, {"x": 1}]
+
+
+def test_a_record_that_was_not_planned_gets_no_link_from_the_others_of_its_page(hub):
+    hub.deliver(KEYS[:25])
+    hub.read("b", 1, KEYS[:25], 1, own=True)
+    assert list(hub.deliver(KEYS)) == KEYS[25:]
+
+
+def test_records_with_a_correlation_id_of_their_source_share_nothing():
+    with crdtsync.open(None) as node:
+        hub = Hub(node)
+        hub.read("a", 1, KEYS, 1, correlation="order-1")
+        hub.deliver(KEYS[:1])
+        assert list(hub.deliver(KEYS)) == KEYS[1:]
+        assert not list(node.keys(SHARED))
+
+
+def test_each_transaction_of_echoes_keeps_its_version_also_beyond_the_room_for_states(hub, monkeypatch):
+    monkeypatch.setattr(shared_links, "STATES_MAX", 5)
+    hub.deliver(KEYS)
+    for key in KEYS:
+        hub.read("b", int(key), [key], 1, own=True)
+    assert [(link.version, link.pending) for link in hub.links()] == [(int(key), {}) for key in KEYS]
+
+
+def test_a_record_keeps_its_link_if_it_changes_while_the_flow_is_a_dry_run(hub):
+    hub.deliver(KEYS)
+    hub.read("b", 1, KEYS, 1, own=True)
+    hub.pipeline.state.rows.put(state.LINKS + "item", hub.pipeline.layouts.links["item"])  # as a start does
+    Hub(hub.node, FILE + "dry_run = true").read("a", 2, ["1"], 2)
+    assert all(link.exists for link in hub.links())
+
+
+def test_the_state_gets_a_format_that_earlier_releases_refuse(hub):
+    assert hub.pipeline.state.rows.get(state.FORMAT_KEY) == 3
+    assert hub.pipeline.state.check_format()
 
 
 def test_after_a_kill_an_echo_is_no_edit_and_a_deletion_still_arrives(hub):
@@ -86,7 +127,7 @@ def test_after_a_kill_an_echo_is_no_edit_and_a_deletion_still_arrives(hub):
     assert (hub.node.get("item:1"), hub.node.get("item:2")) == ({"x": 2}, None)
 
 
-def test_the_records_that_have_failed_are_not_answered_with_their_batch(hub):
+def test_the_records_that_have_failed_are_not_answered_with_the_others(hub):
     hub.deliver(KEYS, {"1": Result("retry"), "2": Result("stale"), "3": Result("rejected", "no")})
     assert [link.exists for link in hub.links()] == [False] * 3 + [True] * 27
     assert list(hub.deliver(KEYS)) == ["1", "2"]
@@ -99,16 +140,17 @@ def test_the_results_of_a_part_of_a_batch_answer_only_that_part(hub):
 
 
 @pytest.mark.parametrize("merges", [True, False])
-def test_records_keep_their_links_when_a_batch_is_removed_without_its_echoes(hub, monkeypatch, merges):
+def test_once_a_second_hub_has_joined_the_shared_links_hold_and_no_longer_change(hub, merges):
     hub.deliver(KEYS)
-    links = hub.links()
-    hub.pipeline.layouts.take_standing(Standing(2, merging=merges, alone=merges, systems=frozenset("b")))
-    monkeypatch.setattr(creations, "ECHO_SECONDS", 0)
-    assert not hub.tidy_up()
+    links, shared = hub.links(), list(hub.node.items(SHARED))
+    hub.pipeline.layouts.take_standing(Standing(2, merging=merges, alone=False, systems=frozenset("ab")))
     assert hub.links() == links
+    hub.read("b", 1, KEYS, 1, own=True)
+    assert all(link.exists and not (link.edits or link.pending) for link in hub.links())
+    assert list(hub.node.items(SHARED)) == shared
 
 
-def test_a_batch_is_confirmed_and_removed_without_reading_its_rows(hub, monkeypatch):
+def test_creations_are_confirmed_without_reading_their_rows(hub, monkeypatch):
     items, read, packed = hub.writer.plan(KEYS).items, [], state.Rows.packed
 
     def noting(rows, prefix, keys):
@@ -118,27 +160,24 @@ def test_a_batch_is_confirmed_and_removed_without_reading_its_rows(hub, monkeypa
     monkeypatch.setattr(state.Rows, "packed", noting)
     hub.writer.confirm(items, [Result()] * len(items), Counter())
     assert not read
-    hub.read("b", 1, KEYS, 1, own=True)
-    read.clear()
-    assert not hub.tidy_up()
-    assert read == KEYS[-1:]  # which shows that the echoes have arrived
 
 
 @pytest.mark.parametrize("system", ["a", "b"])
-def test_a_record_that_changes_before_the_response_is_confirmed_by_itself(hub, monkeypatch, system):
+def test_a_record_that_changes_before_the_response_is_confirmed_by_itself(hub, system):
     items = hub.writer.plan(KEYS).items
     hub.read(system, 2, ["1"], 1 if system == "b" else 2, own=system == "b")  # an echo, or an edit in the source
     hub.writer.confirm(items, [Result()] * len(items), Counter())
-    monkeypatch.setattr(creations, "ECHO_SECONDS", 0)
-    assert not hub.tidy_up()
     assert all(link.exists and link.intent is None for link in hub.links())
     assert hub.deliver(KEYS) == ({"1": {"x": 2}} if system == "a" else {})
 
 
-def test_a_hub_in_a_cluster_makes_no_batches(hub):
-    hub.pipeline.layouts.take_standing(Standing(2, alone=False, systems=frozenset("ab")))
-    assert len(hub.deliver(KEYS)) == len(KEYS)
-    assert not list(hub.node.keys(CREATING))
+def test_a_hub_in_a_cluster_shares_no_links():
+    with crdtsync.open(None) as node:
+        hub = Hub(node)
+        hub.pipeline.layouts.take_standing(Standing(2, alone=False, systems=frozenset("ab")))
+        hub.read("a", 1, KEYS, 1)
+        assert len(hub.deliver(KEYS)) == len(KEYS)
+        assert not list(node.keys(SHARED))
 
 
 def test_a_flow_stops_asking_for_new_rows_until_one_comes_back_in_another_form(hub):

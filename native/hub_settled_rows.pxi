@@ -1,0 +1,81 @@
+# Loads and stores the rows of settled records for the routines that change them.
+
+cdef enum:
+    LINK_BYTES = 1024  # more than a new link adds to a row
+
+
+@cython.final
+cdef class SettledRows:
+    """The settled records of one entity in a unit of work; see `records.work.EntityWork`, whose dicts it shares."""
+
+    cdef Row row
+    cdef dict rows, link_rows, expanded
+    cdef Py_ssize_t bytes_max  # of a row
+    cdef list writers  # (the name of a two-way flow's link, the same packed)
+    cdef SharedLinks shared  # None if the entity has never had two links
+    cdef int links_ever  # of the entity
+    cdef bint may_share
+    cdef bytes store_name
+    cdef int stored_links  # of `row`, those that it has without the shared ones
+    cdef readonly dict changed  # by key, the updates for the map of each record whose row has changed
+    cdef readonly dict due  # by the name of a two-way flow's link, the keys that it may have to write
+
+    def __cinit__(self, Codec codec not None, unpack, dict rows not None, dict link_rows not None,
+                  dict expanded not None, layout, Py_ssize_t bytes_max, shared_links):
+        self.row = Row(codec, unpack)
+        self.rows, self.link_rows, self.expanded, self.bytes_max = rows, link_rows, expanded, bytes_max
+        self.writers = [(name, codec.pack(name)) for name in layout.writers]
+        self.shared = None if shared_links is None else SharedLinks(codec, shared_links)
+        self.links_ever, self.may_share, self.store_name = layout.links_ever, layout.alone, codec.pack("store")
+        self.changed, self.due = {}, {name: [] for name in layout.writers}
+
+    cdef bint is_absent(self, key) except -1:
+        """Whether a record was loaded, and the hub has no trace of it."""
+        return self.rows.get(key, False) is None and key not in self.link_rows and key not in self.expanded
+
+    cdef bint load(self, key) except -1:
+        """Read a record into `row`, if it was loaded and is settled."""
+        packed = self.rows.get(key)
+        if packed is None or key in self.link_rows or key in self.expanded or not self.row.read(packed):
+            return False
+        self.stored_links = self.row.link_count
+        if self.shared is None:
+            return True
+        if self.row.link_count - (self.row.find_link(self.store_name) >= 0) < self.links_ever:
+            return self.shared.add_to(self.row)
+        self.shared.number = -1
+        return True
+
+    cdef bint store_link(self, key, int link, Span shared_version, planned_by) except -1:
+        """`store`, if only one link has changed. That is shared, with the given version, if it has nothing else."""
+        cdef Row row = self.row
+        cdef bint is_plain = link >= self.stored_links and is_nil(row.links[link].ref) and not row.has_part(link, ANY_PART)
+        if is_plain and self.may_share and self.shared is not None and len(self.rows[key]) <= self.bytes_max - LINK_BYTES:
+            if self.shared.store(&row.links[link], shared_version):
+                return True
+        return self.store(key, None, planned_by)
+
+    cdef bint store(self, key, dict updates, planned_by) except -1:
+        """Keep `row` as the record's row. Returns false, and has changed nothing, if it is too large.
+
+        The link `planned_by` is being written to, so the record is not due there.
+        """
+        cdef bytes packed = self.row.pack()
+        if len(packed) > self.bytes_max:
+            return False
+        self.rows[key] = packed
+        earlier = self.changed.get(key)
+        self.changed[key] = earlier | updates if earlier and updates else earlier or updates
+        for name, packed_name in self.writers:
+            if name != planned_by and self.is_due(self.row.find_link(packed_name)):
+                (<list>self.due[name]).append(key)
+        return True
+
+    cdef bint is_due(self, int link) except -1:
+        cdef Py_ssize_t index
+        if link < 0:
+            return True
+        for index in range(self.row.field_count):
+            if self.row.is_outdated(&self.row.fields[index], link):
+                return True
+        return False
